@@ -431,7 +431,7 @@ impl Step<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::receipt::fixture::{ORDERS_0, anchored, four, org, story};
+    use crate::fixture::{ORDERS_0, anchored, four, org, story};
     use waybill_storage::archive::Archive;
 
     #[test]

@@ -3,8 +3,8 @@
 //! It has keys, chains that the real state machines execute, and certificates signed by chosen replicas. The tests of
 //! `waybill-identity` also use its public items.
 
-use super::{Deliveries, LedgerSource, Level, Selection, SourceError, SystemSource, export_bundle};
 use crate::epochs::Term;
+use crate::evidence::{Deliveries, LedgerSource, Level, SourceError, SystemSource};
 use crate::genesis::Genesis;
 use crate::global::{Anchor, Answer, Command, GlobalLedger};
 use crate::partition::SignedLeaf;
@@ -34,8 +34,8 @@ use waybill_types::{
 
 /// 2023-11-14T22:13:20Z.
 pub const START_MS: u64 = 1_700_000_000_000;
-pub(crate) const ORDERS: TopicId = TopicId([0xab; 16]);
-pub(crate) const ORDERS_0: LedgerId = LedgerId::new(ORDERS, 0);
+pub const ORDERS: TopicId = TopicId([0xab; 16]);
+pub const ORDERS_0: LedgerId = LedgerId::new(ORDERS, 0);
 
 pub fn org(name: &str) -> OrgId {
     OrgId::new(name).unwrap()
@@ -48,7 +48,7 @@ pub fn sign(node: NodeId, preimage: &[u8]) -> Signature {
 }
 
 /// The key that node n has after it has lost its first one.
-pub(crate) fn renewed_key(node: NodeId) -> PublicKey {
+pub fn renewed_key(node: NodeId) -> PublicKey {
     let key = Ed25519KeyPair::from_seed_unchecked(&[node.0 as u8 | 0x80; 32]).unwrap();
     PublicKey(key.public_key().as_ref().try_into().unwrap())
 }
@@ -67,7 +67,7 @@ pub fn member(node: u32, name: &str) -> Member {
 }
 
 /// Builds a genesis whose node n belongs to the n-th of `orgs`, counted from 1. All nodes sequence the system ledger.
-pub(crate) fn genesis(orgs: &[&str]) -> Genesis {
+pub fn genesis(orgs: &[&str]) -> Genesis {
     let key = |number: u32| {
         let key = Ed25519KeyPair::from_seed_unchecked(&[number as u8; 32]).unwrap();
         PublicKey(key.public_key().as_ref().try_into().unwrap())
@@ -99,12 +99,12 @@ pub(crate) fn genesis(orgs: &[&str]) -> Genesis {
 }
 
 /// acme and globex trade, initech and umbrella witness.
-pub(crate) fn four() -> Genesis {
+pub fn four() -> Genesis {
     genesis(&["acme", "globex", "initech", "umbrella"])
 }
 
 /// Returns the genesis of `four` with rules 0.2 from the start, as in the receipts' test vectors.
-pub(crate) fn four_upgraded() -> Genesis {
+pub fn four_upgraded() -> Genesis {
     Genesis { rules: Rules::SECOND, ..four() }
 }
 
@@ -141,12 +141,7 @@ pub fn rooted() -> Genesis {
 
 /// A first change, which gives an organisation these nodes and this root. Each signer is an organisation and the name
 /// of a root.
-pub(crate) fn change(
-    genesis: &Genesis,
-    nodes: &[Member],
-    root_key: PublicKey,
-    signers: &[(&str, &str)],
-) -> NetworkChange {
+pub fn change(genesis: &Genesis, nodes: &[Member], root_key: PublicKey, signers: &[(&str, &str)]) -> NetworkChange {
     let entry = |Member { node, org, key }: Member| NodeEntry { id: node, org, key, ..genesis.nodes[0].clone() };
     let its = OrgEntry { id: nodes[0].org.clone(), root_key, ..genesis.organisations[0].clone() };
     let mut change =
@@ -159,19 +154,19 @@ pub(crate) fn change(
 }
 
 /// A countersignature, a second after the checkpoint.
-pub(crate) fn countersign(checkpoint: &Checkpoint, witness: &Member) -> Countersignature {
+pub fn countersign(checkpoint: &Checkpoint, witness: &Member) -> Countersignature {
     Countersignature::new(checkpoint, witness, checkpoint.time_ms / 1000 + 1, |message| sign(witness.node, message))
 }
 
 /// One ledger's blocks, executed by its real state machine.
-pub(crate) struct Chain {
-    pub(crate) genesis: Genesis,
-    pub(crate) ledger: LedgerId,
-    pub(crate) cluster: ClusterId,
-    pub(crate) membership: Membership,
-    pub(crate) blocks: Vec<Block>,
-    pub(crate) leaves: Vec<Leaf>,
-    pub(crate) certificates: Vec<Certificate>,
+pub struct Chain {
+    pub genesis: Genesis,
+    pub ledger: LedgerId,
+    pub cluster: ClusterId,
+    pub membership: Membership,
+    pub blocks: Vec<Block>,
+    pub leaves: Vec<Leaf>,
+    pub certificates: Vec<Certificate>,
     state_machine: StateMachine,
     origins: Origins,
     tree: Frontier,
@@ -179,11 +174,11 @@ pub(crate) struct Chain {
 }
 
 impl Chain {
-    pub(crate) fn system(genesis: &Genesis) -> Self {
+    pub fn system(genesis: &Genesis) -> Self {
         Chain::begin(genesis, LedgerId::SYSTEM, genesis.system_body(), genesis.system_membership())
     }
 
-    pub(crate) fn partition(genesis: &Genesis, system: &Chain, ledger: LedgerId) -> Self {
+    pub fn partition(genesis: &Genesis, system: &Chain, ledger: LedgerId) -> Self {
         let mut state = None;
         SystemState::replay(&mut state, &system.leaves);
         let state = state.unwrap();
@@ -212,7 +207,7 @@ impl Chain {
     }
 
     /// Executes one envelope per group, and returns the outcomes.
-    pub(crate) fn execute(&mut self, time_ms: u64, groups: Vec<(u32, Vec<LedgerEntry>)>) -> Vec<Outcome> {
+    pub fn execute(&mut self, time_ms: u64, groups: Vec<(u32, Vec<LedgerEntry>)>) -> Vec<Outcome> {
         let origins = self.state_machine.origins();
         let envelopes = groups.into_iter().map(|(node, mut entries)| {
             let node = NodeId(node);
@@ -227,7 +222,7 @@ impl Chain {
     }
 
     /// Executes the first envelope of a node, which `forger` has signed.
-    pub(crate) fn execute_forged(&mut self, node: u32, forger: u32, entry: LedgerEntry) -> Vec<Outcome> {
+    pub fn execute_forged(&mut self, node: u32, forger: u32, entry: LedgerEntry) -> Vec<Outcome> {
         let envelope =
             Envelope::new(self.cluster, NodeId(node), 0, 0, vec![entry], |bytes| sign(NodeId(forger), bytes));
         self.execute_body(Body {
@@ -299,7 +294,7 @@ impl Chain {
     }
 
     /// The replicas with these indices sign the last block, and the certificate is kept.
-    pub(crate) fn certify(&mut self, signers: &[u8]) -> Certificate {
+    pub fn certify(&mut self, signers: &[u8]) -> Certificate {
         let header = &self.blocks.last().unwrap().header;
         let checkpoint = Checkpoint {
             network: self.genesis.network_id(),
@@ -319,7 +314,7 @@ impl Chain {
     }
 
     /// These nodes vote for these members of the next epoch, in one block.
-    pub(crate) fn vote(&mut self, time_ms: u64, voters: &[u32], members: &[Member]) -> Vec<Outcome> {
+    pub fn vote(&mut self, time_ms: u64, voters: &[u32], members: &[Member]) -> Vec<Outcome> {
         let epoch = self.state_machine.terms().current().membership.epoch + 1;
         let wanted = Membership { epoch, members: members.to_vec() };
         self.execute(
@@ -329,7 +324,7 @@ impl Chain {
     }
 
     /// The step to acme's node 11 after the last block, which the root of this name has signed.
-    pub(crate) fn takeover(&self, root_name: &str, change: impl FnOnce(&mut Takeover)) -> LedgerEntry {
+    pub fn takeover(&self, root_name: &str, change: impl FnOnce(&mut Takeover)) -> LedgerEntry {
         let mut takeover = Takeover {
             cluster: self.cluster,
             epoch: self.state_machine.terms().current().membership.epoch + 1,
@@ -348,7 +343,7 @@ impl Chain {
         LedgerEntry::TakeOver(Box::new(takeover))
     }
 
-    pub(crate) fn signed(&self, checkpoint: Checkpoint, signers: &[u8]) -> Certificate {
+    pub fn signed(&self, checkpoint: Checkpoint, signers: &[u8]) -> Certificate {
         let text = checkpoint.text();
         let terms = self.state_machine.terms();
         let members = &terms.of(checkpoint.epoch).unwrap_or(terms.current()).membership.members;
@@ -474,7 +469,7 @@ impl Deliveries for Chain {
 }
 
 /// A global ledger with all that is certified of these chains, the system ledger's first.
-pub(crate) fn anchored(archive: Archive, chains: &[&Chain]) -> GlobalLedger {
+pub fn anchored(archive: Archive, chains: &[&Chain]) -> GlobalLedger {
     let global = GlobalLedger::open(archive, Arc::new(chains[0].genesis.clone())).unwrap();
     for chain in chains {
         for certificate in chain.certificates.iter().cloned() {
@@ -488,27 +483,11 @@ pub(crate) fn anchored(archive: Archive, chains: &[&Chain]) -> GlobalLedger {
     global
 }
 
-/// The bundle of these offsets of all partitions of `orders`.
-pub(crate) fn bundle(global: &GlobalLedger, offsets: RangeInclusive<Offset>) -> Vec<u8> {
-    let mut file = Vec::new();
-    let write = |piece| {
-        file.extend(piece);
-        Ok(())
-    };
-    export_bundle(
-        global,
-        &Selection { topic: "orders".into(), partition: None, offsets, receiver: None, only: None },
-        write,
-    )
-    .unwrap();
-    file
-}
-
-pub(crate) fn create_orders(replicas: &[u32]) -> LedgerEntry {
+pub fn create_orders(replicas: &[u32]) -> LedgerEntry {
     create_topic("orders", ORDERS, replicas)
 }
 
-pub(crate) fn create_topic(name: &str, id: TopicId, replicas: &[u32]) -> LedgerEntry {
+pub fn create_topic(name: &str, id: TopicId, replicas: &[u32]) -> LedgerEntry {
     LedgerEntry::System(SystemChange::CreateTopic(CreateTopic {
         name: name.into(),
         id,
@@ -521,7 +500,7 @@ pub(crate) fn create_topic(name: &str, id: TopicId, replicas: &[u32]) -> LedgerE
 }
 
 /// One more partition for `orders`, as far as this chain of the system ledger has come.
-pub(crate) fn enlarge_orders(system: &Chain, replicas: &[u32]) -> LedgerEntry {
+pub fn enlarge_orders(system: &Chain, replicas: &[u32]) -> LedgerEntry {
     let mut state = None;
     SystemState::replay(&mut state, &system.leaves);
     let topic = state.as_ref().and_then(|state| state.topic(ORDERS)).unwrap();
@@ -529,7 +508,7 @@ pub(crate) fn enlarge_orders(system: &Chain, replicas: &[u32]) -> LedgerEntry {
     LedgerEntry::System(SystemChange::AddPartitions(topic.with_added_partitions([placement], Vec::new())))
 }
 
-pub(crate) fn send(node: u32, records: u32) -> LedgerEntry {
+pub fn send(node: u32, records: u32) -> LedgerEntry {
     LedgerEntry::Send(SendEntry {
         connector: NodeId(node),
         commitment: Commitment::new(&[b"payload"], &Salt([7; 32])),
@@ -545,7 +524,7 @@ pub(crate) fn send(node: u32, records: u32) -> LedgerEntry {
 }
 
 /// One record, with timestamps that are valid at any time of a ledger.
-pub(crate) fn send_in_txn(node: u32, id: i64, number: u64, base_sequence: i32) -> LedgerEntry {
+pub fn send_in_txn(node: u32, id: i64, number: u64, base_sequence: i32) -> LedgerEntry {
     let LedgerEntry::Send(plain) = send(node, 1) else { unreachable!("it is a batch") };
     let producer = Some(Producer { id, epoch: 0, base_sequence, txn_number: Some(number) });
     LedgerEntry::Send(SendEntry {
@@ -557,36 +536,36 @@ pub(crate) fn send_in_txn(node: u32, id: i64, number: u64, base_sequence: i32) -
     })
 }
 
-pub(crate) fn marker(producer_id: i64, number: u64, ending: TxnOutcome) -> LedgerEntry {
+pub fn marker(producer_id: i64, number: u64, ending: TxnOutcome) -> LedgerEntry {
     LedgerEntry::Marker(Marker { producer_id, producer_epoch: 0, number, ending })
 }
 
-pub(crate) fn expired(sender: &str, producer_id: i64, number: u64) -> LedgerEntry {
+pub fn expired(sender: &str, producer_id: i64, number: u64) -> LedgerEntry {
     LedgerEntry::Expired(TxnId { org: org(sender), producer_id, number })
 }
 
-pub(crate) fn retrieve(receiver: &str, first: Offset, last: Offset) -> LedgerEntry {
+pub fn retrieve(receiver: &str, first: Offset, last: Offset) -> LedgerEntry {
     LedgerEntry::Retrieve(Retrieve { receiver: org(receiver), first, last, request: Request::Digest(Digest([1; 32])) })
 }
 
-pub(crate) fn receive(first: Offset, last: Offset) -> LedgerEntry {
+pub fn receive(first: Offset, last: Offset) -> LedgerEntry {
     LedgerEntry::Receive(Receive { first, last, salts: Digest([2; 32]), batches: None })
 }
 
-pub(crate) fn commit(offset: Offset) -> LedgerEntry {
+pub fn commit(offset: Offset) -> LedgerEntry {
     LedgerEntry::Commit(Commit { group: Digest([3; 32]), offset })
 }
 
-pub(crate) fn advance(log_start: Offset) -> LedgerEntry {
+pub fn advance(log_start: Offset) -> LedgerEntry {
     LedgerEntry::Advance(Advance { log_start })
 }
 
-pub(crate) fn refuse(to: &str, offset: Offset) -> LedgerEntry {
+pub fn refuse(to: &str, offset: Offset) -> LedgerEntry {
     LedgerEntry::Refuse(Refuse { to: org(to), offset, reason: 1 })
 }
 
 /// Continues the standard story: acme erases offsets 0 to 5 and destroys its copies, while globex keeps its own.
-pub(crate) fn erased(genesis: &Genesis) -> (Chain, Chain) {
+pub fn erased(genesis: &Genesis) -> (Chain, Chain) {
     let (system, mut orders) = story(genesis);
     let first = 0;
     let last = 5;
@@ -600,7 +579,7 @@ pub(crate) fn erased(genesis: &Genesis) -> (Chain, Chain) {
 }
 
 /// Proof that the replica with this index has prepared two contents for sequence 2 of the chain.
-pub(crate) fn equivocation(chain: &Chain, replica: u8) -> LedgerEntry {
+pub fn equivocation(chain: &Chain, replica: u8) -> LedgerEntry {
     let node = chain.membership.members[usize::from(replica)].node;
     let scope = Scope { network: chain.genesis.network_id(), cluster: chain.cluster, epoch: chain.membership.epoch };
     let vote = |byte| {
@@ -615,7 +594,7 @@ pub(crate) fn equivocation(chain: &Chain, replica: u8) -> LedgerEntry {
 }
 
 /// The standard story: acme creates `orders`, sends three batches, globex takes and commits, initech is refused.
-pub(crate) fn story(genesis: &Genesis) -> (Chain, Chain) {
+pub fn story(genesis: &Genesis) -> (Chain, Chain) {
     story_of(genesis, create_orders(&[1, 2, 3, 4]))
 }
 
@@ -635,7 +614,7 @@ fn story_of(genesis: &Genesis, create: LedgerEntry) -> (Chain, Chain) {
 }
 
 /// The system ledger, certified by a quorum, and the new partition of `orders` with node 1 as its only replica.
-pub(crate) fn ordered_by_acme(genesis: &Genesis) -> (Chain, Chain) {
+pub fn ordered_by_acme(genesis: &Genesis) -> (Chain, Chain) {
     let mut system = Chain::system(genesis);
     system.execute(START_MS, vec![(1, vec![create_orders(&[1])])]);
     system.certify(&[0, 1, 2][..genesis.system_membership().quorum()]);
@@ -645,12 +624,12 @@ pub(crate) fn ordered_by_acme(genesis: &Genesis) -> (Chain, Chain) {
 
 /// Continues the standard story: a newcomer's replica of `orders` replaces umbrella's at block 5, and the trade goes
 /// on.
-pub(crate) fn handed_over(genesis: &Genesis) -> (Chain, Chain) {
+pub fn handed_over(genesis: &Genesis) -> (Chain, Chain) {
     hand_over(story(genesis))
 }
 
 /// Returns the story of `handed_over` for a parties-only topic.
-pub(crate) fn among_parties(genesis: &Genesis) -> (Chain, Chain) {
+pub fn among_parties(genesis: &Genesis) -> (Chain, Chain) {
     let mut create = create_orders(&[1, 2, 3, 4]);
     if let LedgerEntry::System(SystemChange::CreateTopic(create)) = &mut create {
         create.settings.push(("waybill.visibility".into(), "parties".into()));

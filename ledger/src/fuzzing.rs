@@ -20,7 +20,8 @@ mod head;
 mod listing;
 mod text;
 
-use crate::receipt::fixture::{self, Chain};
+use crate::fixture;
+use crate::fixture::Chain;
 use std::cell::RefCell;
 use std::sync::LazyLock;
 use waybill_storage::archive::Archive;

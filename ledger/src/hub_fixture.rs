@@ -1,8 +1,8 @@
 //! This fixture is a core of four organisations with the hidden members north and south, for tests and fuzzing.
 
+use crate::fixture::{Chain, START_MS, member, org, root, rooted, sign, sign_as_root};
 use crate::genesis::Genesis;
 use crate::global::{CheckedListing, ExtractError, GlobalLedger, Listing};
-use crate::receipt::fixture::{Chain, START_MS, member, org, root, rooted, sign, sign_as_root};
 use crate::state_machine::SystemState;
 use bytes::Bytes;
 use waybill_types::access::{AlterAccess, Grant, PartnerOperation};

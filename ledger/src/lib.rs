@@ -72,6 +72,10 @@ pub mod batch_entry;
 pub mod epochs;
 pub mod evidence;
 pub mod findings;
+#[cfg(any(test, feature = "fuzzing"))]
+#[allow(clippy::unwrap_used)]
+#[doc(hidden)]
+pub mod fixture;
 pub mod fork;
 pub mod full_name;
 #[cfg(feature = "fuzzing")]
@@ -79,6 +83,9 @@ pub mod full_name;
 pub mod fuzzing;
 pub mod genesis;
 pub mod global;
+#[cfg(any(test, feature = "fuzzing"))]
+#[allow(clippy::unwrap_used)]
+mod hub_fixture;
 pub mod keyring;
 pub mod keys;
 pub mod manifest;

@@ -3,15 +3,14 @@
 use crate::deliver::Delivery;
 use crate::inbox;
 use crate::model::{BatchRef, Label, Origin, OutboxError, StoreError};
-use crate::sealing::cipher;
 use crate::sealing::cipher::DataKey;
-use crate::sealing::{Secret, Slot};
+use crate::sealing::{Secret, Slot, cipher};
 use crate::store::{Presence, Record, Store};
 use bytes::Bytes;
 use std::sync::Arc;
 use waybill_identity::Identity;
 use waybill_ledger::partition::BatchEntry;
-use waybill_ledger::receipt::Opening;
+use waybill_types::content::Opening;
 use waybill_types::{Commitment, LedgerId, Offset, OrgId, Salt, codec_struct};
 
 /// A batch with everything that is needed to serve it. Its data key is in the clear, so it must be written out only

@@ -5,8 +5,8 @@
 
 use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
-use waybill_ledger::receipt::Opening;
 use waybill_tasks::spawn_blocking;
+use waybill_types::content::Opening;
 use waybill_types::digest::Committer;
 use waybill_types::{Commitment, Salt};
 

@@ -13,12 +13,13 @@ use waybill_broker::files::FileError;
 use waybill_consensus::node::Awaited;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 use waybill_ledger::partition::BatchEntry;
-use waybill_ledger::receipt::{ExportError, Exported, Extent, Opening, Selection, export_content_in_memory};
+use waybill_ledger::receipt::{ExportError, Exported, Extent, Selection, export_content_in_memory};
 use waybill_node::lookup;
 use waybill_observe::detector::Signal;
 use waybill_protocol::batch::read_for_receipt;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::blocking;
+use waybill_types::content::Opening;
 use waybill_types::{LedgerId, Offset, OrgId, TopicId};
 
 /// How long reading a few batches may take, and how long a new file may take to be certified.

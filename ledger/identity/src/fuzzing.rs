@@ -6,7 +6,7 @@
 use crate::invitation::{Application, Code, Greeting, Hello, samples};
 use crate::proposal::{Docket, Proposal, describe};
 use std::sync::LazyLock;
-use waybill_ledger::receipt::fixture::{START_MS, org, rooted, sign};
+use waybill_ledger::fixture::{START_MS, org, rooted, sign};
 use waybill_ledger::roster::Roster;
 use waybill_types::fuzzing::{Target, canonical};
 use waybill_types::network::Role;

@@ -2,8 +2,8 @@
 //!
 //! It lists who has destroyed their copies, who keeps them and why, and who has not responded.
 
+use crate::evidence::{LedgerSource, Level, SourceError};
 use crate::global::{GlobalLedger, StoreError};
-use crate::receipt::{LedgerSource, Level, SourceError};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -19,8 +19,9 @@ pub use permissions::{Permission, PermissionQuery, permissions, write_permission
 pub use render::{write_json, write_table};
 
 use crate::epochs::wanted_rules;
+use crate::evidence::Level;
 use crate::global::{Covered, GlobalLedger, SentBatch, StoreError, Walk};
-use crate::receipt::{Level, reconcile, refusal};
+use crate::receipt::{reconcile, refusal};
 use crate::state_machine::SystemState;
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};

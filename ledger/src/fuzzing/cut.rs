@@ -5,10 +5,10 @@
 use super::global::{anchor, apply, whole};
 use super::{DATABASE_MEMORY_BYTES, with_archive};
 use crate::evidence::SourceError;
+use crate::fixture::{Chain, START_MS, advance, four, four_upgraded, handed_over, ordered_by_acme, org, send};
 use crate::genesis::Genesis;
 use crate::global::{Answer, Command, CutLimits, GlobalLedger, Skip};
 use crate::partition::{Cut, Partition};
-use crate::receipt::fixture::{Chain, START_MS, advance, four, four_upgraded, handed_over, ordered_by_acme, org, send};
 use bytes::Bytes;
 use std::sync::{Arc, LazyLock};
 use waybill_types::fuzzing::Target;

@@ -4,7 +4,7 @@
 
 use super::{DATABASE_MEMORY_BYTES, with_archive};
 use crate::global::{Deletions, DeletionsWanted, GlobalLedger, ProvedDeletions};
-use crate::receipt::fixture::{Chain, ORDERS_0, START_MS, advance, anchored, erased, four_upgraded, story};
+use crate::fixture::{Chain, ORDERS_0, START_MS, advance, anchored, erased, four_upgraded, story};
 use std::sync::LazyLock;
 use waybill_types::fuzzing::{Target, canonical};
 use waybill_types::{Codec, Offset};

@@ -3,9 +3,10 @@
 //! Every replica executes them, so a panic here would stop all replicas.
 
 use super::{DATABASE_MEMORY_BYTES, STORY, with_archive};
+use crate::fixture;
+use crate::fixture::{Chain, ORDERS_0};
 use crate::global::{Anchor, Answer, Command, GlobalLedger};
 use crate::partition::{Applied, Partition, Reader, Tip, verify_range};
-use crate::receipt::fixture::{self, Chain, ORDERS_0};
 use crate::state_machine::SystemState;
 use bytes::Bytes;
 use std::collections::BTreeMap;

@@ -3,8 +3,9 @@
 //! Another organisation's node in the Raft group can control all of them.
 
 use super::{DATABASE_MEMORY_BYTES, STORY, with_archive};
+use crate::fixture;
+use crate::fixture::Chain;
 use crate::global::{Anchor, Answer, Command, GlobalLedger, Headers, Reason, Rejected, Succession};
-use crate::receipt::fixture::{self, Chain};
 use bytes::Bytes;
 use std::sync::{Arc, LazyLock};
 use waybill_storage::archive::Archive;

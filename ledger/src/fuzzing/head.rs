@@ -4,7 +4,7 @@
 
 use super::execute::open;
 use super::{DATABASE_MEMORY_BYTES, STORY, with_archive};
-use crate::receipt::fixture::Chain;
+use crate::fixture::Chain;
 use bytes::Bytes;
 use std::sync::LazyLock;
 use waybill_types::fuzzing::Target;

@@ -3,9 +3,9 @@
 //! The input's first byte selects which of the two is fuzzed.
 
 use super::{DATABASE_MEMORY_BYTES, with_archive};
+use crate::fixture::{Chain, anchored, org};
 use crate::global::{GlobalLedger, ListingWanted};
-use crate::receipt::fixture::{Chain, anchored, org};
-use crate::receipt::hub_fixture::{NORTH, answer, attest, check, follow, hub, north_reads, revoked};
+use crate::hub_fixture::{NORTH, answer, attest, check, follow, hub, north_reads, revoked};
 use std::sync::{Arc, LazyLock};
 use waybill_types::Codec;
 use waybill_types::fuzzing::{Target, canonical};

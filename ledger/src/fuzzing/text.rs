@@ -1,11 +1,11 @@
 //! This module fuzzes the files that one organisation is given by another, such as receipts and the genesis.
 
 use super::{STORY, with_archive};
+use crate::fixture::{Chain, anchored, four, handed_over, rooted};
 use crate::fork::Fork;
 use crate::genesis::Genesis;
 use crate::manifest::Manifest;
-use crate::receipt::content_fixture::{Stocked, manifest, read};
-use crate::receipt::fixture::{Chain, anchored, bundle, four, handed_over, rooted};
+use crate::receipt::content_fixture::{Stocked, bundle, manifest, read};
 use crate::receipt::{
     Arrived, Extent, ReadBatch, Receipt, Summary, export, export_fork, stories, verify, verify_fork, with_checksums,
 };

@@ -563,7 +563,7 @@ mod tests {
                 piece: None,
             },
         };
-        let genesis = crate::receipt::fixture::four();
+        let genesis = crate::fixture::four();
         let system = SystemState::new(std::sync::Arc::new(genesis.system_body().config.unwrap()));
         let terms = Terms::new(std::sync::Arc::new(genesis.system_membership()));
         // Rows of 3, 2, 3, 3 and 2 batches.
@@ -599,8 +599,8 @@ mod tests {
             let db = Archive::temporary();
             let mut stage = Stage::new(&db);
             let org = OrgId::new("acme").unwrap();
-            let system = SystemState::new(std::sync::Arc::new(crate::receipt::fixture::four().system_body().config.unwrap()));
-            let terms = Terms::new(std::sync::Arc::new(crate::receipt::fixture::four().system_membership()));
+            let system = SystemState::new(std::sync::Arc::new(crate::fixture::four().system_body().config.unwrap()));
+            let terms = Terms::new(std::sync::Arc::new(crate::fixture::four().system_membership()));
             let indexer = Indexer::new(LEDGER, &system, &terms);
             let track = |level| Track { level, org: &org, by: None };
             let range = |first, last, leaf_index| Covered { first, last, leaf_index, time_ms: 0, reason: 0 };

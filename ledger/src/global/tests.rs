@@ -12,11 +12,11 @@ mod takeovers;
 mod txns;
 
 use super::*;
+use crate::evidence::{Deliveries, LedgerSource, Level};
+use crate::fixture;
+use crate::fixture::{Chain, ORDERS, ORDERS_0, START_MS, commit, four, org, receive, refuse, retrieve, send, story};
 use crate::partition::{Applied, Partition, Reader};
-use crate::receipt::fixture::{
-    self, Chain, ORDERS, ORDERS_0, START_MS, commit, four, org, receive, refuse, retrieve, send, story,
-};
-use crate::receipt::{Deliveries, LedgerSource, Level, export};
+use crate::receipt::export;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use waybill_types::entry::SystemChange;
 use waybill_types::membership::Membership;

@@ -2,7 +2,7 @@
 //!
 //! A receipt carries only those of its own signers, so that its size does not grow with the network.
 
-use super::SystemSource;
+use crate::evidence::SystemSource;
 use crate::keyring::Keyring;
 use std::collections::BTreeSet;
 use waybill_types::card::SignedCard;

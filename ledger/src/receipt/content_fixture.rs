@@ -1,13 +1,15 @@
 //! These fixtures are ledgers with real batches, for tests of receipts with content.
 
-use super::fixture::{Chain, ORDERS, ORDERS_0, START_MS, anchored, create_orders, receive, retrieve, rooted, send};
-use super::{ContentIo, ExportError, Extent, Opening, Record, Selection, SourceError, export_content};
+use super::{ContentIo, ExportError, Extent, Selection, export_bundle, export_content};
+use crate::evidence::SourceError;
+use crate::fixture::{Chain, ORDERS, ORDERS_0, START_MS, anchored, create_orders, receive, retrieve, rooted, send};
 use crate::global::GlobalLedger;
 use crate::manifest::Manifest;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use waybill_storage::archive::Archive;
+use waybill_types::content::{Opening, Record};
 use waybill_types::digest::Hasher;
 use waybill_types::entry::{Erase, Rewrite, Rewritten, SendEntry, SystemChange};
 use waybill_types::files::{Chunk, DropFiles, DropReason, FilesChecked, Guard, Piece, PieceKind};
@@ -36,7 +38,7 @@ impl Stocked {
         let all = [(&three, 3), (&sealed, 1), (&three, 3), (&one, 1), (&manifest, 1)];
         let blocks = vec![
             (1, all.map(|(opening, count)| sent(opening, count, None)).into()),
-            (2, vec![receive(0, 8), super::fixture::commit(1)]),
+            (2, vec![receive(0, 8), crate::fixture::commit(1)]),
             (1, vec![erase(5), erase(6)]),
             (1, vec![rewrite(&three, &two)]),
             (1, vec![rewrite(&two, &one)]),
@@ -177,4 +179,20 @@ fn executed(archive: Archive, content: &str, blocks: Vec<(u32, Vec<LedgerEntry>)
         orders.certify(&[0, 1, 2]);
     }
     anchored(archive, &[&system, &orders])
+}
+
+/// The bundle of these offsets of all partitions of `orders`.
+pub fn bundle(global: &GlobalLedger, offsets: RangeInclusive<Offset>) -> Vec<u8> {
+    let mut file = Vec::new();
+    let write = |piece| {
+        file.extend(piece);
+        Ok(())
+    };
+    export_bundle(
+        global,
+        &Selection { topic: "orders".into(), partition: None, offsets, receiver: None, only: None },
+        write,
+    )
+    .unwrap();
+    file
 }

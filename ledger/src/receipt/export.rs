@@ -4,8 +4,10 @@
 
 use super::carried::Carried;
 use super::verify::{VerifyError, verify_with};
-use super::{Evidence, Level, Note, Proof, Receipt, Step, received};
-use crate::evidence::{Deliveries, Inclusion, LedgerSource, SignedLeaf, SourceError, SystemSource, signed_batches};
+use super::{Evidence, Note, Receipt, Step, received};
+use crate::evidence::{
+    Deliveries, Inclusion, LedgerSource, Level, Proof, SignedLeaf, SourceError, SystemSource, signed_batches,
+};
 use crate::genesis::Genesis;
 use crate::global::KnownTopic;
 use crate::state_machine::Topic;

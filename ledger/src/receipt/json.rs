@@ -2,7 +2,8 @@
 //!
 //! `docs/reference/receipts.md` lists the fields.
 
-use super::{Event, Level, Orderers, Party, Story};
+use super::{Event, Orderers, Party, Story};
+use crate::evidence::Level;
 use crate::witness::Countersignature;
 use serde_json::{Value, json};
 use waybill_types::conditions::Ruling;

@@ -47,13 +47,12 @@ mod text;
 mod times;
 mod verify;
 
-pub use crate::evidence::{Deliveries, Included, Inclusion, LedgerSource, Level, Proof, SourceError, SystemSource};
 pub use arrived::{Arrived, Page};
 pub use bundle::{
     ContentIo, Exported, Extent, ProvedFork, Selection, Stories, export_bundle, export_content,
     export_content_in_memory, export_fork, narrow, stories, stories_with, verify_fork,
 };
-pub use content::{Content, Opening, ReadBatch, Record};
+pub use content::{Content, ReadBatch};
 pub use explain::offsets;
 pub use export::{ExportError, export};
 pub use note::{Cosignature, Note};
@@ -65,13 +64,13 @@ pub use story::{Event, Handover, Story};
 pub use summary::Summary;
 pub use text::{ParseError, remedy_if_converted};
 pub use verify::{VerifyError, verify};
-pub use waybill_types::calendar::{parse_utc, utc};
 
 #[cfg(feature = "fuzzing")]
 pub(crate) use bundle::with_checksums;
 pub use story::refusal;
 pub(crate) use times::reconcile;
 
+use crate::evidence::{Inclusion, Level, Proof};
 use crate::witness::Countersignature;
 use waybill_types::card::SignedCard;
 use waybill_types::{NetworkChange, NetworkId, Offset, OrgId, TopicId};
@@ -132,14 +131,5 @@ pub struct Evidence {
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod content_fixture;
-#[cfg(any(test, feature = "fuzzing"))]
-#[cfg_attr(not(test), allow(dead_code, clippy::unwrap_used))]
-#[doc(hidden)]
-#[path = "../fixture.rs"]
-pub mod fixture;
-#[cfg(any(test, feature = "fuzzing"))]
-#[allow(clippy::unwrap_used)]
-#[path = "../hub_fixture.rs"]
-pub(crate) mod hub_fixture;
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! This module proves and checks what a receiver has signed for: only offsets, or the batch's bytes.
 
-use super::{Deliveries, Event, Level, SourceError, Story, VerifyError};
-use crate::evidence::{Inclusion, signed_batches};
+use super::{Event, Story, VerifyError};
+use crate::evidence::{Deliveries, Inclusion, Level, SourceError, signed_batches};
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_types::receive::{BatchesRoot, ReceivedBatch};
 use waybill_types::{Commitment, LedgerEntry, Offset, OrgId};

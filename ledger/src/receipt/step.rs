@@ -32,7 +32,7 @@ pub struct Step {
 impl Step {
     pub(super) fn render(&self, text: &mut String) {
         line(text, format_args!("{LABEL} {}", self.epoch));
-        self.proof.render(text);
+        super::proof::render(&self.proof, text);
         text.push('\n');
         self.note.render(text);
         text.push('\n');
@@ -46,7 +46,7 @@ impl Step {
                 return Err(ParseError::TooLarge);
             }
             let epoch = lines.number(LABEL, "epoch and its number")?;
-            let proof = Proof::parse(lines)?;
+            let proof = super::proof::parse(lines)?;
             let note = Note::parse(lines)?;
             lines.empty()?;
             steps.push(Step { epoch, proof, note });

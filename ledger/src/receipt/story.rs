@@ -1,6 +1,7 @@
 //! This module defines [`Story`], the facts that a verified receipt proves, and renders it as text.
 
-use super::{Content, Level, Orderers, Party, SignedFor};
+use super::{Content, Orderers, Party, SignedFor};
+use crate::evidence::Level;
 use crate::state_machine::RefuseReason;
 use crate::witness::Countersignature;
 use core::fmt;

@@ -1,6 +1,7 @@
 //! This module summarises all the stories of a receipt on one screen.
 
-use super::{Content, Level, Story};
+use super::{Content, Story};
+use crate::evidence::Level;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use waybill_types::calendar::utc;

@@ -7,14 +7,17 @@ mod roots;
 mod signatures;
 mod vectors;
 
-use super::fixture::{self, Chain, START_MS, four, org, receive, retrieve, send, story};
 use super::*;
+use crate::evidence::LedgerSource;
+use crate::fixture;
+use crate::fixture::{Chain, START_MS, four, org, receive, retrieve, send, story};
 use crate::genesis::Genesis;
 use proptest::prelude::*;
 use std::fmt::Write;
 use std::sync::LazyLock;
 use strum::VariantArray;
 use waybill_types::checkpoint::CertificateError;
+use waybill_types::content::Opening;
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, LedgerId, Outcome};
 

@@ -4,14 +4,13 @@
 
 use super::note::{Note, parse_countersignatures, render_countersignatures};
 use super::step::Step;
-use super::{Evidence, Level, RECEIPT_BYTES_MAX, Receipt};
-use crate::evidence::Proof;
+use super::{Evidence, RECEIPT_BYTES_MAX, Receipt};
+use crate::evidence::{Level, Proof};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use core::fmt::{self, Write};
 use core::str::FromStr;
 use waybill_types::digest::Hasher;
-use waybill_types::hex;
-use waybill_types::{Codec, DecodeError, Digest, NetworkId, OrgId, TopicId};
+use waybill_types::{Codec, DecodeError, Digest, NetworkId, OrgId, TopicId, hex};
 
 const TITLE: &str = "waybill-receipt@v1";
 /// More than any honest receipt has. Bounds the work that a file can cause.
@@ -92,7 +91,7 @@ impl Receipt {
 
 fn section(text: &mut String, label: &str, org: &OrgId, proof: &Proof) {
     line(text, format_args!("{label} {org}"));
-    proof.render(text);
+    super::proof::render(proof, text);
     text.push('\n');
 }
 
@@ -143,7 +142,7 @@ fn parse_lines(lines: &mut Lines<'_>) -> Result<Receipt, ParseError> {
     if word != "created" {
         return Err(lines.expected("created and the topic's owner"));
     }
-    let created = Proof::parse(lines)?;
+    let created = super::proof::parse(lines)?;
     let system_note = Note::parse(lines)?;
     lines.empty()?;
     let partition_steps = Step::parse_all(lines)?;
@@ -155,7 +154,7 @@ fn parse_lines(lines: &mut Lines<'_>) -> Result<Receipt, ParseError> {
         if evidence.len() == EVIDENCE_MAX {
             return Err(ParseError::TooLarge);
         }
-        evidence.push(Evidence { level, org, proof: Proof::parse(lines)? });
+        evidence.push(Evidence { level, org, proof: super::proof::parse(lines)? });
     }
     let inclusions = parse_encoded(lines, "included", "base64 of a path to a receiver's root")?;
     let partition_note = Note::parse(lines)?;

@@ -4,7 +4,8 @@
 //! upper bound on when the event happened. Such a bound stays true when it is raised, and an undisputed `Receive` is an
 //! upper bound for the retrieval too.
 
-use super::{Event, Level};
+use super::Event;
+use crate::evidence::Level;
 
 /// Takes the recorded times of one organisation's retrieved, received and committed events, and returns upper bounds
 /// that never decrease.

@@ -21,6 +21,7 @@
 //! | [`address`] | the syntax of nodes' addresses |
 //! | [`ids`] | organisations, nodes, topics, ledgers, clusters |
 //! | [`digest`] | SHA-256 with domain tags, the payload [`Commitment`] |
+//! | [`content`] | what opens a commitment, and the records inside |
 //! | [`keys`] | public keys and signatures |
 //! | [`membership`] | the replicas of an epoch, and the quorum size |
 //! | [`takeover`] | the step to a successor of lost replicas, which their organisation's root signs |
@@ -66,6 +67,7 @@ pub mod claims;
 pub mod codec;
 pub mod columns;
 pub mod conditions;
+pub mod content;
 pub mod digest;
 pub mod entry;
 pub mod envelope;

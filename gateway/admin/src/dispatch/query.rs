@@ -4,7 +4,7 @@
 
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
-use waybill_ledger::receipt::parse_utc;
+use waybill_types::calendar::parse_utc;
 
 pub(crate) fn pairs(query: &str) -> impl Iterator<Item = (&str, Cow<'_, str>)> {
     let pairs = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")));

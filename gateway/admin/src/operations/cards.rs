@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_ledger::receipt::SystemSource;
+use waybill_ledger::evidence::SystemSource;
 use waybill_ledger::state_machine::CARDS_PER_ORGANISATION_MAX;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry;

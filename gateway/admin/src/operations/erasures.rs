@@ -16,9 +16,9 @@ use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::audit::{Answer, Copies, answers};
+use waybill_ledger::evidence::SourceError;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::partition::ReadError;
-use waybill_ledger::receipt::{SourceError, utc};
 use waybill_ledger::state_machine::Erasure;
 use waybill_node::deletion::erase::{self, EraseError};
 use waybill_node::deletion::erase_own;
@@ -27,6 +27,7 @@ use waybill_node::lookup;
 use waybill_protocol::error::Failure;
 use waybill_protocol::text::plain;
 use waybill_types::LedgerEntry;
+use waybill_types::calendar::utc;
 use waybill_types::columns::{Column, Columns};
 
 const TIMEOUT: Duration = Duration::from_secs(20);

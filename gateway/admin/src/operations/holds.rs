@@ -11,12 +11,12 @@ use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::global::StoreError;
-use waybill_ledger::receipt::utc;
 use waybill_node::holds::{self, Held, HoldError, Reach};
 use waybill_node::ledgers::Ledgers;
 use waybill_observe::detector::Signal;
 use waybill_protocol::text::plain;
 use waybill_tasks::spawn_blocking;
+use waybill_types::calendar::utc;
 use waybill_types::columns::{Column, Columns};
 
 /// Lists the holds in force.

@@ -16,10 +16,10 @@ use waybill_broker::audit::{Change, Door};
 use waybill_broker::broker::{Broker, Proof};
 use waybill_broker::session::Context;
 use waybill_ledger::organisation::AclOperation;
-use waybill_ledger::receipt::utc;
 use waybill_node::contracts::quarantine::{self, DecideError, Decided};
 use waybill_protocol::error::Failure;
 use waybill_protocol::text::plain;
+use waybill_types::calendar::utc;
 use waybill_types::columns::{Column, Columns};
 use waybill_types::conditions::Ruling;
 

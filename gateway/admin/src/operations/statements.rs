@@ -10,7 +10,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{TryStreamExt, stream};
 use tokio::sync::{Semaphore, mpsc};
-use waybill_ledger::receipt::SourceError;
+use waybill_ledger::evidence::SourceError;
 use waybill_ledger::statement::{self, Local, Month, Query};
 use waybill_node::ledgers::Ledgers;
 use waybill_tasks::{block_on, spawn_blocking};

@@ -10,13 +10,13 @@ use tokio::time::Instant;
 use waybill_ledger::organisation::{
     ACL_WILDCARD, Acl, AclOperation, AddressRange, AlterAcls, Answer, Command, PatternKind, ResourceKind,
 };
-use waybill_ledger::receipt::utc;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::events_topic;
 use waybill_node::policy::reachability;
 use waybill_node::registry;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::{AlterAccess, Grant, PartnerOperation, TopicPattern};
+use waybill_types::calendar::utc;
 use waybill_types::entry::SystemChange;
 use waybill_types::{OrgId, Outcome};
 

@@ -11,7 +11,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 use waybill_ledger::partition::BatchEntry;
-use waybill_ledger::receipt::Record;
 use waybill_node::ledgers::Partition;
 use waybill_node::payloads::with_records;
 use waybill_observe::detector::Signal;
@@ -19,6 +18,7 @@ use waybill_protocol::batch::{Canonical, HEADER_BYTES, Stamped, first_at_or_afte
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::BoxFuture;
 use waybill_types::Offset;
+use waybill_types::content::Record;
 
 /// The maximum number of records in one window.
 const RECORDS_MAX: usize = 20;

@@ -15,7 +15,6 @@ use tokio::time::Instant;
 use waybill_connector::{DeliverError, Verified};
 use waybill_ledger::manifest::Manifest;
 use waybill_ledger::partition::{BatchEntry, Reader};
-use waybill_ledger::receipt::Opening;
 use waybill_ledger::state_machine::{Topic, authorise_sender};
 use waybill_node::holds;
 use waybill_node::ledgers::Partition;
@@ -24,6 +23,7 @@ use waybill_node::payloads::{at_once, canonical};
 use waybill_protocol::batch::Canonical;
 use waybill_protocol::error::Refusal;
 use waybill_types::access::PartnerOperation;
+use waybill_types::content::Opening;
 use waybill_types::{LedgerId, NodeId, Offset};
 
 /// How long to wait for batches whose senders are all unreachable. The read is still tried, because we may have such a

@@ -8,9 +8,9 @@ use super::writing::{Openings, READ_TIMEOUT};
 use tokio::time::Instant;
 use waybill_broker::exchange::disclose::earliest_copy_at;
 use waybill_ledger::partition::BatchEntry;
-use waybill_ledger::receipt::Opening;
 use waybill_node::own_batches::{self, Erased};
 use waybill_node::siblings;
+use waybill_types::content::Opening;
 use waybill_types::{NodeId, Offset};
 
 /// Replaces each rewritten batch with the earliest form of it that our nodes have.

@@ -10,11 +10,11 @@ use tokio::time::Instant;
 use waybill_broker::exchange::disclose::own_openings;
 use waybill_broker::files::OwnContent;
 use waybill_ledger::archiving::{Cause, Cursor, Due};
+use waybill_ledger::evidence::Level;
 use waybill_ledger::global::{GlobalLedger, SentBatch};
 use waybill_ledger::manifest::Manifest;
 use waybill_ledger::receipt::{
-    ExportError, Exported, Extent, Level, Opening, Record, Selection, VerifyError, export_bundle,
-    export_content_in_memory, utc,
+    ExportError, Exported, Extent, Selection, VerifyError, export_bundle, export_content_in_memory,
 };
 use waybill_ledger::statement::{Direction, csv};
 use waybill_node::own_batches::Erased;
@@ -22,6 +22,8 @@ use waybill_node::siblings;
 use waybill_node::whereabouts::Whereabouts;
 use waybill_protocol::batch::read_for_receipt;
 use waybill_tasks::blocking;
+use waybill_types::calendar::utc;
+use waybill_types::content::{Opening, Record};
 use waybill_types::digest::Hasher;
 use waybill_types::{Digest, LedgerId, Offset, TopicId, hex};
 

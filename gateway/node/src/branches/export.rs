@@ -21,10 +21,11 @@ use serde_json::{Value, json};
 use waybill_connector::Connector;
 use waybill_consensus::node::{Node, Stretch};
 use waybill_ledger::partition::BatchEntry;
-use waybill_ledger::receipt::{ExportError, Extent, Opening, Selection, export_bundle, export_content_in_memory};
+use waybill_ledger::receipt::{ExportError, Extent, Selection, export_bundle, export_content_in_memory};
 use waybill_protocol::batch::read_for_receipt;
 use waybill_storage::files::{self, Readers};
 use waybill_tasks::blocking;
+use waybill_types::content::Opening;
 use waybill_types::{Codec, LedgerId, Offset, OrgId, codec_struct, hex};
 
 use super::{Branch, Failure};

@@ -5,8 +5,8 @@
 
 use std::ops::RangeInclusive;
 use waybill_consensus::node::Node;
+use waybill_ledger::evidence::SourceError;
 use waybill_ledger::partition::{ReadError, Reader};
-use waybill_ledger::receipt::SourceError;
 use waybill_ledger::state_machine::Erasures;
 use waybill_types::{Offset, Rules};
 

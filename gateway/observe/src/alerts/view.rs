@@ -5,10 +5,10 @@ use std::fmt;
 use waybill_consensus::node::Node;
 use waybill_ledger::findings::Subject;
 use waybill_ledger::organisation::alerts::Alert;
-use waybill_ledger::receipt::utc;
 use waybill_node::names::Names;
 use waybill_protocol::text::plain;
 use waybill_types::OrgId;
+use waybill_types::calendar::utc;
 
 /// An alert with the names that it refers to.
 #[derive(Debug)]

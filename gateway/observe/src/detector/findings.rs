@@ -5,10 +5,10 @@ use super::{Series, Signal, Subject};
 use waybill_detector::{Anomaly, Detector, Excess, HOUR_MS, Shortfall, Window};
 use waybill_ledger::findings::{self, Check, Finding, UNUSUAL, Unusual};
 use waybill_ledger::organisation::alerts::Alert;
-use waybill_ledger::receipt::utc;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::Naming;
 use waybill_protocol::text;
+use waybill_types::calendar::utc;
 
 pub(super) fn of(anomaly: &Anomaly, naming: &Naming) -> Finding {
     let Series { subject, topic, signal } = &anomaly.series;

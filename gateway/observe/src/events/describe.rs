@@ -5,10 +5,11 @@ use serde_json::{Value, json};
 use waybill_ledger::full_name::FullName;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::organisation::events::Event;
-use waybill_ledger::receipt::{refusal, utc};
+use waybill_ledger::receipt::refusal;
 use waybill_ledger::state_machine::{Notice, NoticeKind};
 use waybill_types::acceptance::Respond;
 use waybill_types::access::PartnerOperation;
+use waybill_types::calendar::utc;
 use waybill_types::entry::SystemChange;
 use waybill_types::{Leaf, LedgerEntry, Offset, OrgId, Outcome};
 

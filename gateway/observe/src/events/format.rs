@@ -3,10 +3,10 @@
 use super::alerts::ALERT;
 use std::str::FromStr;
 use waybill_ledger::organisation::events::{Event, EventLog};
-use waybill_ledger::receipt::utc;
 use waybill_ledger::state_machine::check_topic_name;
 use waybill_node::names::Names;
 use waybill_types::Offset;
+use waybill_types::calendar::utc;
 
 /// The type of the event that stands for lost ones.
 pub const GAP: &str = "gap";

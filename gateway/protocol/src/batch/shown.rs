@@ -6,7 +6,7 @@ use super::records::read_varlong;
 use super::thin::{WholeRecord, WholeRecords};
 use bytes::Bytes;
 use std::error::Error;
-use waybill_ledger::receipt::Record;
+use waybill_types::content::Record;
 
 /// The limit on the records and headers of one batch, counted together. Each takes far more memory than its encoding.
 const ITEMS_MAX: usize = 1 << 21;

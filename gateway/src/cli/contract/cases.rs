@@ -3,9 +3,9 @@
 use crate::cli::CliError;
 use bytes::Bytes;
 use toml_edit::{Document, Item, Table};
-use waybill_ledger::receipt::parse_utc;
 use waybill_sandbox::{Hook, Record, hash};
 use waybill_types::Digest;
+use waybill_types::calendar::parse_utc;
 
 /// 2030-01-07T12:00:00Z, a Monday.
 const DEFAULT_TIME_MS: u64 = 1_894_017_600_000;

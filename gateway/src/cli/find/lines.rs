@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use waybill_admin::operations::search::{Data, Found, Matched};
-use waybill_ledger::receipt::utc;
 use waybill_protocol::text::plain;
+use waybill_types::calendar::utc;
 use waybill_types::columns::{Column, Columns};
 use waybill_types::hex;
 

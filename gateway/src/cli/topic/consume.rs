@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 use waybill_admin::operations::files::unpack;
 use waybill_admin::operations::records::{Fetched, Obstacle, OpenToRead, Read, Reading, Stretch};
 use waybill_kafka::api::direct::{InvalidPosition, Located, Position};
-use waybill_ledger::receipt::Record;
 use waybill_protocol::batch::{Canonical, Header, read_each};
 use waybill_protocol::text::plain;
 use waybill_types::Offset;
+use waybill_types::content::Record;
 use waybill_types::plural::count;
 
 /// How long the command waits silently for a topic or batch. One that has just been created or sent takes a moment to

@@ -7,8 +7,9 @@ use bytes::Bytes;
 use serde::Serialize;
 use std::io::{self, Write};
 use waybill_admin::operations::search::Data;
-use waybill_ledger::receipt::{Record, utc};
 use waybill_protocol::text::is_disruptive;
+use waybill_types::calendar::utc;
+use waybill_types::content::Record;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct FormatArguments {

@@ -5,7 +5,9 @@
 use super::Mark;
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use waybill_ledger::receipt::{Content, Event, Level, Record, Story};
+use waybill_ledger::receipt::{Content, Event, Story};
+use waybill_ledger::evidence::Level;
+use waybill_types::content::Record;
 use waybill_types::{Offset, OrgId, hex};
 
 /// The limits on how much content is shown. `assets/view.js` has the same numbers.

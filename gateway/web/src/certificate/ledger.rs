@@ -6,8 +6,10 @@ use super::batches::Batch;
 use super::signed::visible;
 use maud::{Markup, html};
 use std::collections::BTreeSet;
-use waybill_ledger::receipt::{Event, Level, Story, offsets, utc};
+use waybill_ledger::evidence::Level;
+use waybill_ledger::receipt::{Event, Story, offsets};
 use waybill_types::OrgId;
+use waybill_types::calendar::utc;
 
 pub(super) fn part(batches: &[Batch]) -> Markup {
     let warnings: BTreeSet<_> = batches.iter().flat_map(|batch| batch.story.history_warnings()).collect();

@@ -3,15 +3,16 @@
 //! The receipt is either exported for one offset, or dropped on the page by the user.
 
 use super::{Page, Visit, evidence};
-use crate::certificate;
 use crate::download::{AS_CERTIFICATE, Download};
 use crate::pages::widgets::{Tone, badge, lines, number, text};
-use crate::response;
+use crate::{certificate, response};
 use axum::response::Response;
 use maud::{Markup, html};
-use waybill_ledger::receipt::{self, Arrived, Content, Record, Selection, Story, Summary, VerifyError};
+use waybill_ledger::receipt;
+use waybill_ledger::receipt::{Arrived, Content, Selection, Story, Summary, VerifyError};
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::batch::{TOO_LARGE_FOR_PAGE, read_for_page};
+use waybill_types::content::Record;
 use waybill_types::{LedgerId, Offset, Rules};
 
 pub(crate) const FILE: &str = "/ui/receipt/file";

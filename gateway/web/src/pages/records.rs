@@ -14,9 +14,10 @@ use std::ops::Range;
 use subtle::ConstantTimeEq;
 use waybill_broker::exchange::browse::{Shown, Start, Window};
 use waybill_kafka::api::direct::records::why_unread;
-use waybill_ledger::receipt::{Record, parse_utc, utc};
 use waybill_protocol::error::Failure;
 use waybill_types::Offset;
+use waybill_types::calendar::{parse_utc, utc};
+use waybill_types::content::Record;
 
 pub(crate) const PATH: &str = "/ui/records";
 const VALUE_BYTES_SHOWN: usize = 16 << 10;

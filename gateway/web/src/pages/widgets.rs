@@ -4,9 +4,9 @@ use super::Visit;
 use crate::request::link;
 use maud::{Markup, html};
 use std::fmt::Display;
-use waybill_ledger::receipt::utc;
 pub(crate) use waybill_protocol::text::size;
 use waybill_protocol::text::{grouped, plain};
+use waybill_types::calendar::utc;
 
 pub(crate) use waybill_types::plural::count;
 

@@ -216,7 +216,7 @@ pub(crate) fn samples(code: &Code, change: &NetworkChange) -> (Hello, Vec<Greeti
 #[cfg(test)]
 mod tests {
     use super::*;
-    use waybill_ledger::receipt::fixture::{member, org, sign};
+    use waybill_ledger::fixture::{member, org, sign};
     use waybill_types::NodeId;
     use waybill_types::network::Role;
 

@@ -3,7 +3,7 @@
 //! The core has four organisations, with nodes 1 to 4, and acme sponsors the newcomers.
 
 use super::*;
-use waybill_ledger::receipt::fixture::{START_MS, member, org, root, rooted, sign, sign_as_root};
+use waybill_ledger::fixture::{START_MS, member, org, root, rooted, sign, sign_as_root};
 use waybill_types::{Member, OrgEntry, OrganisationNodes};
 
 const NETWORK: NetworkId = NetworkId(Digest([7; 32]));

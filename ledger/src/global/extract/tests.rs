@@ -1,7 +1,7 @@
 use super::{ExtractError, digest_of};
+use crate::fixture::{Chain, anchored, org};
 use crate::global::GlobalLedger;
-use crate::receipt::fixture::{Chain, anchored, org};
-use crate::receipt::hub_fixture::{NORTH, answer, attest, check, follow, hub, north_reads, revoked};
+use crate::hub_fixture::{NORTH, answer, attest, check, follow, hub, north_reads, revoked};
 use std::sync::Arc;
 use waybill_storage::archive::Archive;
 use waybill_types::{Codec, LedgerId, TopicId};

@@ -3,8 +3,8 @@
 use super::feed::feed;
 use super::parties::{headers, tell, tells_of_batches, told};
 use super::*;
+use crate::fixture::{advance, four_upgraded, handed_over};
 use crate::partition::{Cut, SnapshotError as Refused};
-use crate::receipt::fixture::{advance, four_upgraded, handed_over};
 use crate::receipt::{ExportError, stories, verify};
 use waybill_types::Offset;
 
@@ -113,7 +113,7 @@ pub(super) fn proved(global: &GlobalLedger, offset: Offset) -> Option<Vec<Leaf>>
         receipt => {
             let story = verify(&receipt.unwrap().to_text(), global.genesis()).unwrap();
             // With its neighbours, which may lie beyond a cut or a gap.
-            let bundle = fixture::bundle(global, offset - 1..=offset + 1);
+            let bundle = crate::receipt::content_fixture::bundle(global, offset - 1..=offset + 1);
             let bundled: Vec<_> = stories(&bundle[..], global.genesis()).unwrap().map(Result::unwrap).collect();
             assert_eq!(bundled.iter().find(|bundled| bundled.last_offset >= offset).unwrap().events, story.events);
             Some(story.events.into_iter().map(|event| event.leaf).collect())

@@ -3,9 +3,9 @@
 //! Later blocks must be verified against the replicas that the ledger's own blocks name.
 
 use super::*;
+use crate::fixture::{equivocation, handed_over, member};
 use crate::global::keys::Key;
 use crate::global::stage::Stage;
-use crate::receipt::fixture::{equivocation, handed_over, member};
 use waybill_types::{Checkpoint, NodeId};
 
 /// Everything of `orders`, one command for each certificate.

@@ -4,8 +4,8 @@ use super::cut::{ALL, cut, install, proved};
 use super::parties::{tell, tells_of_batches};
 use super::*;
 use crate::audit::{self, AuditError, PermissionQuery};
+use crate::fixture::{advance, among_parties, create_orders, four_upgraded, handed_over};
 use crate::receipt::ExportError;
-use crate::receipt::fixture::{advance, among_parties, create_orders, four_upgraded, handed_over};
 use crate::state_machine::home::{Home, HomeCommand, HomeStep};
 use waybill_types::NodeId;
 

@@ -5,8 +5,9 @@
 use super::cut::{ALL, cut};
 use super::*;
 use crate::findings::Findings;
+use crate::fixture;
+use crate::fixture::{anchored, change, countersign, member, root, rooted};
 use crate::fork::Fork;
-use crate::receipt::fixture::{self, anchored, change, countersign, member, root, rooted};
 use crate::receipt::{export_fork, stories, verify, verify_fork};
 use crate::witness::Countersigned;
 use waybill_types::{Membership, Offset, Reconfiguration};
@@ -71,7 +72,7 @@ fn a_key_counts_once_its_root_has_certified_it_and_receipts_then_carry_that() {
     assert_eq!(offer(&global, &orders, 4), None);
     let text =
         export(&rooted(), &global.view(LedgerId::SYSTEM), &global.view(ORDERS_0), "orders", 0).unwrap().to_text();
-    for file in [text.into_bytes(), fixture::bundle(&global, 0..=0)] {
+    for file in [text.into_bytes(), crate::receipt::content_fixture::bundle(&global, 0..=0)] {
         let story = stories(&file[..], &rooted()).unwrap().next().unwrap().unwrap();
         assert_eq!((&story.events[1].actor, story.keys_are_certified), (&member(7, "globex"), true));
     }
@@ -109,7 +110,7 @@ fn a_receipt_uses_the_first_checkpoint_with_valid_countersignatures() {
     let shown = |offset| {
         let receipt = export(&rooted(), &global.view(LedgerId::SYSTEM), &global.view(ORDERS_0), "orders", offset);
         let story = verify(&receipt.unwrap().to_text(), &rooted()).unwrap();
-        let file = fixture::bundle(&global, offset..=offset);
+        let file = crate::receipt::content_fixture::bundle(&global, offset..=offset);
         assert_eq!(stories(&file[..], &rooted()).unwrap().next().unwrap().unwrap(), story);
         (story.checkpoint.height, story.countersignatures.iter().map(|each| each.node.0).collect::<Vec<_>>())
     };
@@ -144,7 +145,7 @@ fn kept_evidence_stays_countersigned_as_it_was_through_every_cut() {
         let shown = |offset: &Offset| {
             let receipt = export(&rooted(), &global.view(LedgerId::SYSTEM), &global.view(ORDERS_0), "orders", *offset);
             let story = verify(&receipt.unwrap().to_text(), &rooted()).unwrap();
-            let file = fixture::bundle(&global, *offset..=*offset);
+            let file = crate::receipt::content_fixture::bundle(&global, *offset..=*offset);
             assert_eq!(stories(&file[..], &rooted()).unwrap().next().unwrap().unwrap(), story);
             assert_eq!(story.countersignatures.len(), 1, "{name} {offset}");
             (story.checkpoint, story.countersignatures)

@@ -2,7 +2,7 @@
 
 use super::cut::{ALL, cut, install, proved};
 use super::*;
-use crate::receipt::fixture::{advance, expired, four_upgraded, marker, send_in_txn};
+use crate::fixture::{advance, expired, four_upgraded, marker, send_in_txn};
 use crate::receipt::{self, Evidence, ExportError, Receipt, verify};
 use crate::state_machine::TXN_OPEN_MAX_MS;
 use Level::{TxnAborted, TxnCommitted, TxnContradicted};

@@ -3,8 +3,8 @@
 
 use super::fixture::*;
 use super::txns::{certify, upgraded};
+use crate::fixture::{advance, send_in_txn};
 use crate::partition::Withheld;
-use crate::receipt::fixture::{advance, send_in_txn};
 use crate::state_machine::{
     Denied, FetchDenied, NoticeKind, QUARANTINED_PER_ORGANISATION_MAX, authorise, authorise_sender,
 };

@@ -2,7 +2,7 @@
 
 use super::fixture::*;
 use super::rules::votes;
-use crate::receipt::fixture::{expired, marker, send_in_txn};
+use crate::fixture::{expired, marker, send_in_txn};
 use crate::state_machine::TXN_OPEN_MAX_MS;
 use waybill_types::txn::TxnId;
 use waybill_types::txn::TxnOutcome::{Abort, Commit};

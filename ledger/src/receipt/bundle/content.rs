@@ -3,10 +3,12 @@
 use super::export::{Cursor, Writer};
 use super::frames::CONTENT_TITLE;
 use super::{Section, Selection};
+use crate::evidence::{LedgerSource, Level, SourceError};
 use crate::global::{GlobalLedger, Span};
 use crate::receipt::content::Opened;
-use crate::receipt::{ExportError, LedgerSource, Level, Opening, ReadBatch, SourceError, Story};
+use crate::receipt::{ExportError, ReadBatch, Story};
 use std::collections::BTreeMap;
+use waybill_types::content::Opening;
 use waybill_types::{Codec, Offset, TopicId};
 
 /// Which content goes into a receipt.

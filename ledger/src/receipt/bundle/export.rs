@@ -6,12 +6,10 @@ use super::certified::Extract;
 use super::frames::{FRAME_BYTES_MAX, FrameWriter, TITLE};
 use super::verify::{CLAIMS_MAX, Verifier};
 use super::{Certified, Claim, Exported, Head, Section};
-use crate::evidence::signed_batches;
+use crate::evidence::{Deliveries, LedgerSource, Level, SourceError, SystemSource, signed_batches};
 use crate::global::{GlobalLedger, KnownTopic, LedgerView, Span};
 use crate::receipt::carried::Carried;
-use crate::receipt::{
-    Deliveries, ExportError, LedgerSource, Level, ParseError, SourceError, Story, SystemSource, VerifyError, received,
-};
+use crate::receipt::{ExportError, ParseError, Story, VerifyError, received};
 use crate::witness::{Countersignature, Countersigned};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};

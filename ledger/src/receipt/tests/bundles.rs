@@ -2,19 +2,19 @@
 
 use super::*;
 use crate::audit;
+use crate::fixture::{ORDERS, ORDERS_0, anchored, commit, four_upgraded, marker, send_in_txn};
 use crate::global::{CutLimits, GlobalLedger};
 use crate::receipt::bundle::{FrameReader, FrameWriter, Section, TITLE};
-use crate::receipt::fixture::{ORDERS, ORDERS_0, anchored, bundle, commit, four_upgraded, marker, send_in_txn};
+use crate::receipt::content_fixture::bundle;
 use crate::state_machine::{RefuseReason, TXN_OPEN_MAX_MS};
 use bytes::Bytes;
 use std::ops::RangeInclusive;
 use waybill_storage::archive::Archive;
-use waybill_types::LedgerEntry;
 use waybill_types::claims::{Answer, Demand, Dispute, NotServed};
 use waybill_types::conditions::{Decide, Declaration, InstallContract, Ruling, Runtime};
 use waybill_types::entry::{Destroy, Erase, Refuse, Rewrite, Rewritten, SendEntry, SystemChange};
 use waybill_types::txn::TxnOutcome;
-use waybill_types::{Commitment, Digest};
+use waybill_types::{Commitment, Digest, LedgerEntry};
 
 const QUARANTINES_PAIRS: &str = r#"(module
     (import "waybill" "number" (func $number (param i32) (result i64)))

@@ -4,9 +4,9 @@ use super::bundles::told;
 use super::vectors::{Draft, check};
 use super::*;
 use crate::audit;
+use crate::fixture::rooted;
 use crate::receipt::bundle::{CONTENT_TITLE, FrameReader, FrameWriter, Section};
 use crate::receipt::content_fixture::{Stocked, manifest};
-use crate::receipt::fixture::rooted;
 use bytes::Bytes;
 use waybill_storage::archive::Archive;
 use waybill_types::files::{DropFiles, DropReason, Guard, Piece, PieceKind};
@@ -91,7 +91,7 @@ fn a_files_receipt_has_its_manifest_and_who_checked_it() {
 #[test]
 fn a_check_counts_for_the_manifest_and_a_drop_for_every_piece() {
     let Stocked { global, .. } = Stocked::files(Archive::temporary());
-    let file = fixture::bundle(&global, 0..=2);
+    let file = crate::receipt::content_fixture::bundle(&global, 0..=2);
     check(&rooted(), "valid.pieces.v2", &file);
     let said = |story: &Story| ["checked ", "dropped ", "IN PLACE"].map(|word| story.to_string().contains(word));
     let stories = Vec::from_iter(told(&file, &rooted()).unwrap().iter().map(said));

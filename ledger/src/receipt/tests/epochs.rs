@@ -3,7 +3,7 @@
 //! Each step must be proved by the replicas before it, and no part of a step can be altered.
 
 use super::*;
-use crate::receipt::fixture::{handed_over, member, renewed_key};
+use crate::fixture::{handed_over, member, renewed_key};
 use waybill_types::{Certificate, Checkpoint, Member, NodeId};
 
 /// Offset 16, sent after umbrella's replica gave way to a newcomer's.

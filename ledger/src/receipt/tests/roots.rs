@@ -3,8 +3,8 @@
 use super::bundles::told;
 use super::vectors::{Draft, Part, check, record};
 use super::*;
+use crate::fixture::{change, countersign, member, root, rooted, sign, sign_as_root};
 use crate::genesis::Agreement;
-use crate::receipt::fixture::{change, countersign, member, root, rooted, sign, sign_as_root};
 use crate::witness::Countersignature;
 use waybill_types::entry::{Beginning, Founders, Retrieve, SystemChange};
 use waybill_types::network::Role;

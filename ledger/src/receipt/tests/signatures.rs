@@ -5,11 +5,11 @@
 use super::bundles::told;
 use super::vectors::{Draft, Part, record};
 use super::*;
+use crate::fixture::{ORDERS_0, anchored, change, member, root, rooted, sign_as_root};
 use crate::genesis::Agreement;
 use crate::global::{CutLimits, GlobalLedger};
 use crate::receipt::bundle::{CONTENT_TITLE, FrameReader, FrameWriter, TITLE};
 use crate::receipt::content_fixture::{Stocked, batches, opening, sent};
-use crate::receipt::fixture::{ORDERS_0, anchored, change, member, root, rooted, sign_as_root};
 use waybill_storage::archive::Archive;
 use waybill_types::card::{Card, SignedCard};
 use waybill_types::entry::{Erase, Receive, ReceiveAgain, Rewrite, Rewritten, SystemChange};
@@ -303,7 +303,7 @@ fn a_receipt_for_a_rewritten_batch_outlives_a_cut() {
     check("valid.received-rewritten.v1", text(&global, 0).as_bytes());
     while global.cut(ORDERS_0, &org("globex"), CutLimits { time_ms: u64::MAX, offset: Offset::MAX }).unwrap() {}
     assert_eq!(global.cut_at(ORDERS_0).next_offset, 3);
-    let stories = told(&fixture::bundle(&global, 0..=0), &genesis()).unwrap();
+    let stories = told(&crate::receipt::content_fixture::bundle(&global, 0..=0), &genesis()).unwrap();
     assert_eq!(signed_for(&stories), [Some(SignedFor::Rewritten)]);
 }
 
@@ -313,7 +313,7 @@ fn the_proof_adds_at_most_500_bytes() {
     let all: Vec<_> = (0..BatchesRoot::COUNT_MAX as Offset).map(|offset| batch(offset, offset, &payload)).collect();
     let sizes = |receive| {
         let global = ledger("records", vec![(1, vec![sent(&payload, 1, None); all.len()]), (2, vec![receive])]);
-        [text(&global, 100).len(), fixture::bundle(&global, 100..=100).len()]
+        [text(&global, 100).len(), crate::receipt::content_fixture::bundle(&global, 100..=100).len()]
     };
     let before = sizes(receive(0, 255));
     let after = sizes(receive_batches(0, &all));
@@ -385,7 +385,8 @@ fn a_receipt_has_the_cards_that_its_parties_had_then_and_no_other() {
     let global = anchored(Archive::temporary(), &[&system, &orders]);
     let cards = |offset| {
         let cards = Receipt::parse(&text(&global, offset)).unwrap().cards;
-        let story = told(&fixture::bundle(&global, offset..=offset), &genesis()).unwrap().remove(0);
+        let story =
+            told(&crate::receipt::content_fixture::bundle(&global, offset..=offset), &genesis()).unwrap().remove(0);
         assert!(story.parties.iter().map(|it| it.card.as_deref()).eq(cards.iter().map(|it| Some(&it.card))));
         Vec::from_iter(cards.into_iter().map(|it| format!("{} {}", it.card.org, it.card.revision)))
     };
@@ -400,8 +401,8 @@ fn a_receipt_has_the_cards_that_its_parties_had_then_and_no_other() {
         Ok(())
     };
     export_bundle(&global, &selection, write).unwrap();
-    assert!(listed == fixture::bundle(&global, 1..=1), "listed offsets get another card");
-    assert!(!fixture::bundle(&global, 0..=1).windows(7).any(|bytes| bytes == b"Initech"));
+    assert!(listed == crate::receipt::content_fixture::bundle(&global, 1..=1), "listed offsets get another card");
+    assert!(!crate::receipt::content_fixture::bundle(&global, 0..=1).windows(7).any(|bytes| bytes == b"Initech"));
 }
 
 /// The verdict on a draft for a verifier that requires the root of this name for an organisation.

@@ -6,15 +6,14 @@
 use super::bundles::{eventful, told};
 use super::*;
 use crate::evidence::path::shared_path;
+use crate::fixture::{four_upgraded, handed_over, member, sign};
 use crate::partition::SignedLeaf;
 use crate::receipt::bundle::{Certified, Claim, Extract, FrameWriter, Head, Section};
-use crate::receipt::fixture::{four_upgraded, handed_over, member, sign};
 use std::path::Path;
 use strum::VariantArray;
 use waybill_types::entry::Retrieve;
 use waybill_types::request::{PullRequest, Request};
-use waybill_types::{Certificate, Digest, Envelope, Membership, NodeId, merkle};
-use waybill_types::{Leaf, LedgerEntry};
+use waybill_types::{Certificate, Digest, Envelope, Leaf, LedgerEntry, Membership, NodeId, merkle};
 
 /// Leaves under one certificate, as a forger who has every key can change them.
 #[derive(Clone)]
@@ -288,7 +287,7 @@ fn several_replicas_of_one_organisation_are_one_witness() {
 #[test]
 fn a_bundle_with_every_level_is_valid() {
     let global = eventful();
-    check(global.genesis(), "valid.every-level.v2", &fixture::bundle(&global, 0..=Offset::MAX));
+    check(global.genesis(), "valid.every-level.v2", &crate::receipt::content_fixture::bundle(&global, 0..=Offset::MAX));
 }
 
 /// The four leaves lie in different quarters of the tree, where they share the least, and none is alone in its

@@ -3,7 +3,7 @@
 use super::super::exchange::{Exchange, Snapshot};
 use super::super::{PRODUCER_EXPIRATION_MS, PRODUCERS_PER_ORGANISATION_MAX, TXN_OPEN_MAX_MS};
 use super::*;
-use crate::receipt::fixture::{expired, marker, send_in_txn};
+use crate::fixture::{expired, marker, send_in_txn};
 use Rejection::*;
 use waybill_types::entry::Producer;
 use waybill_types::txn::TxnOutcome::{Abort, Commit};

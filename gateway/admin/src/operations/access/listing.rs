@@ -12,7 +12,6 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use waybill_ledger::audit::{self, PermissionQuery};
-use waybill_ledger::receipt::utc;
 use waybill_ledger::state_machine;
 use waybill_ledger::state_machine::Unaccepted;
 use waybill_node::ledgers::Ledgers;
@@ -21,6 +20,7 @@ use waybill_protocol::text::plain;
 use waybill_tasks::spawn_blocking;
 use waybill_types::OrgId;
 use waybill_types::access::PartnerOperation;
+use waybill_types::calendar::utc;
 use waybill_types::columns::{Column, Columns};
 
 /// Lists grants in both directions, offers and requests.

@@ -16,7 +16,6 @@ use waybill_broker::access::rules::{check_partner, replaced};
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::full_name::FullName;
-use waybill_ledger::receipt::{parse_utc, utc};
 use waybill_ledger::state_machine::Unaccepted;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::{Naming, events_topic};
@@ -27,6 +26,7 @@ use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::{
     AccessRequest, AlterAccess, AskAccess, DeclineAccess, Grant, OfferTo, OfferTopics, PartnerOperation, TopicPattern,
 };
+use waybill_types::calendar::{parse_utc, utc};
 use waybill_types::entry::{Consent, SystemChange};
 use waybill_types::{OrgId, Outcome};
 

@@ -1,10 +1,9 @@
 //! Exports one receipt for all the offsets that a search has found.
 
 use serde::{Deserialize, Serialize};
+use waybill_ledger::evidence::SourceError;
 use waybill_ledger::global::GlobalLedger;
-use waybill_ledger::receipt::{
-    ContentIo, ExportError, Exported, Extent, Selection, SourceError, export_bundle, export_content,
-};
+use waybill_ledger::receipt::{ContentIo, ExportError, Exported, Extent, Selection, export_bundle, export_content};
 use waybill_protocol::batch::read_for_receipt;
 use waybill_types::{LedgerId, Offset, TopicId};
 

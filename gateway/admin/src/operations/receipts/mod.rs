@@ -28,14 +28,14 @@ use waybill_broker::broker::Broker;
 use waybill_broker::exchange::disclose::{openings, readable};
 use waybill_broker::files::FileError;
 use waybill_consensus::node::Awaited;
+use waybill_ledger::evidence::SourceError;
 use waybill_ledger::organisation::AclOperation;
-use waybill_ledger::receipt::{
-    ContentIo, ExportError, Exported, Extent, Opening, Selection, SourceError, export_content,
-};
+use waybill_ledger::receipt::{ContentIo, ExportError, Exported, Extent, Selection, export_content};
 use waybill_protocol::batch::read_for_receipt;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::{block_on, spawn_blocking};
 use waybill_types::access::PartnerOperation;
+use waybill_types::content::Opening;
 use waybill_types::{LedgerId, Offset, OrgId, TopicId};
 
 const BINARY: &str = "application/octet-stream";

@@ -5,7 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use memchr::memmem::Finder;
 use serde::{Deserialize, Serialize};
-use waybill_ledger::receipt::{Record, parse_utc};
+use waybill_types::calendar::parse_utc;
+use waybill_types::content::Record;
 use waybill_types::hex;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;

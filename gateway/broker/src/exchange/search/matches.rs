@@ -3,9 +3,9 @@
 use super::{Criteria, Data};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use waybill_ledger::receipt::Record;
 use waybill_protocol::batch::{Canonical, read_each};
 use waybill_types::Offset;
+use waybill_types::content::Record;
 
 /// The maximum number of bytes that are returned of one matching record.
 const RECORD_BYTES_MAX: usize = 1 << 20;
