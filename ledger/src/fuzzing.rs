@@ -18,6 +18,7 @@ mod execute;
 mod global;
 mod head;
 mod listing;
+#[path = "../receipts/src/fuzzing.rs"]
 mod text;
 
 use crate::fixture;

@@ -66,7 +66,9 @@
 
 extern crate alloc;
 
+#[path = "../receipts/src/archiving.rs"]
 pub mod archiving;
+#[path = "../receipts/src/audit/mod.rs"]
 pub mod audit;
 pub mod batch_entry;
 pub mod epochs;
@@ -94,11 +96,13 @@ pub mod pages;
 pub mod partition;
 pub mod placement;
 pub mod rebuild;
+#[path = "../receipts/src/receipt/mod.rs"]
 pub mod receipt;
 pub mod roster;
 pub mod scrutiny;
 pub mod signatures;
 pub mod state_machine;
+#[path = "../receipts/src/statement/mod.rs"]
 pub mod statement;
 pub mod tiles;
 pub mod versions;

@@ -405,4 +405,5 @@ fn check_rules(rules: Rules) -> Result<(), StoreError> {
 }
 
 #[cfg(test)]
+#[path = "../../tests/ledger/global/mod.rs"]
 mod tests;

@@ -131,7 +131,7 @@ fn lying_replicas_cannot_put_files_on_a_topic_of_records() {
 #[test]
 fn the_specifications_commitments_are_right() {
     let value = |name: &str| {
-        let lines = include_str!("../../../../docs/reference/receipt-format.md").lines();
+        let lines = include_str!("../../../../../docs/reference/receipt-format.md").lines();
         let digits = lines.filter_map(|line| line.strip_prefix(name)?.trim_start().strip_prefix(": "));
         hex::decode(digits.collect::<String>()).unwrap()
     };
