@@ -155,7 +155,7 @@ impl Terms {
 }
 
 /// The reconfiguration in a leaf, if it is the vote that ended its epoch.
-pub(crate) fn decided(leaf: &Leaf) -> Option<&Reconfiguration> {
+pub fn decided(leaf: &Leaf) -> Option<&Reconfiguration> {
     match (&leaf.entry, leaf.outcome) {
         (LedgerEntry::Reconfigure(next), Outcome::Reconfigured) => Some(next),
         _ => None,
@@ -177,7 +177,7 @@ pub fn taken_over(leaf: &Leaf) -> Option<&Takeover> {
 }
 
 /// Like `taken_over`, for a leaf's entry and outcome that are given separately.
-pub(crate) fn takeover_in(entry: &LedgerEntry, outcome: Outcome) -> Option<&Takeover> {
+pub fn takeover_in(entry: &LedgerEntry, outcome: Outcome) -> Option<&Takeover> {
     match (entry, outcome) {
         (LedgerEntry::TakeOver(takeover), Outcome::Appended { .. }) => Some(takeover),
         _ => None,

@@ -10,7 +10,6 @@
 //! | [`cut`] | a ledger's cut |
 //! | [`deletions`] | questions about erasures, and their proofs |
 //! | [`listing`] | a hidden member's question about the system ledger, and its answer |
-//! | [`text`] | receipts and genesis files |
 
 mod cut;
 mod deletions;
@@ -18,8 +17,6 @@ mod execute;
 mod global;
 mod head;
 mod listing;
-#[path = "../receipts/src/fuzzing.rs"]
-mod text;
 
 use crate::fixture;
 use crate::fixture::Chain;
@@ -29,12 +26,10 @@ use waybill_storage::archive::Archive;
 use waybill_types::fuzzing::Target;
 
 /// All of them.
-pub const TARGETS: [Target; 9] = [
+pub const TARGETS: [Target; 7] = [
     execute::EXECUTE,
     global::COMMANDS,
     global::SNAPSHOT,
-    text::RECEIPT,
-    text::GENESIS,
     head::HEAD,
     cut::CUT,
     deletions::DELETIONS,
@@ -45,7 +40,7 @@ pub const TARGETS: [Target; 9] = [
 const DATABASE_MEMORY_BYTES: (usize, usize) = (64 << 20, 4 << 10);
 
 /// The chains of the standard story: the system ledger's and one partition's.
-static STORY: LazyLock<(Chain, Chain)> = LazyLock::new(|| fixture::story(&fixture::four()));
+pub static STORY: LazyLock<(Chain, Chain)> = LazyLock::new(|| fixture::story(&fixture::four()));
 
 thread_local! {
     static ARCHIVES: RefCell<Vec<Archive>> = const { RefCell::new(Vec::new()) };
@@ -53,7 +48,7 @@ thread_local! {
 
 /// Gives `run` an empty archive. It is reused between runs on this thread, because creating one takes longer than most
 /// runs.
-fn with_archive<T>(run: impl FnOnce(Archive) -> T) -> T {
+pub fn with_archive<T>(run: impl FnOnce(Archive) -> T) -> T {
     let archive = ARCHIVES.with(|archives| archives.borrow_mut().pop()).unwrap_or_else(Archive::temporary);
     let result = run(archive.clone());
     archive.clear();

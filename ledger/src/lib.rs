@@ -53,10 +53,6 @@
 //! | [`witness`] | countersignatures, and a witness's memory of them |
 //! | [`fork`] | proof that two histories were signed |
 //! | [`rebuild`] | saves what a damaged archive still has, and takes a ledger back to an earlier block |
-//! | [`receipt`] | proofs of delivery: export and offline verification |
-//! | [`audit`] | reports on who sent and received each batch, from the global ledger |
-//! | [`statement`] | a month's exchange with one partner: totals, a table and receipts |
-//! | [`archiving`] | which receipts the receipt archive has yet to write |
 //!
 //! # Deliberately absent
 //! The journal and the archive (`waybill-storage`), private keys and invitations (`waybill-identity`), consensus
@@ -66,10 +62,6 @@
 
 extern crate alloc;
 
-#[path = "../receipts/src/archiving.rs"]
-pub mod archiving;
-#[path = "../receipts/src/audit/mod.rs"]
-pub mod audit;
 pub mod batch_entry;
 pub mod epochs;
 pub mod evidence;
@@ -96,14 +88,10 @@ pub mod pages;
 pub mod partition;
 pub mod placement;
 pub mod rebuild;
-#[path = "../receipts/src/receipt/mod.rs"]
-pub mod receipt;
 pub mod roster;
 pub mod scrutiny;
 pub mod signatures;
 pub mod state_machine;
-#[path = "../receipts/src/statement/mod.rs"]
-pub mod statement;
 pub mod tiles;
 pub mod versions;
 pub mod witness;

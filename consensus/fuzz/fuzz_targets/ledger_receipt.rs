@@ -1,3 +1,3 @@
 #![no_main]
 
-waybill_fuzz::fuzz!(waybill_ledger::fuzzing::TARGETS);
+waybill_fuzz::fuzz!(waybill_receipts::fuzzing::TARGETS);

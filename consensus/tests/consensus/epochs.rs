@@ -4,7 +4,7 @@
 use crate::story::eventually;
 use crate::world::{ORDERS, World, send_all_the_while};
 use tokio::sync::watch;
-use waybill_ledger::receipt;
+use waybill_receipts::receipt;
 use waybill_types::LedgerId;
 
 const NAMES: [&str; 7] = ["acme", "bolt", "cogs", "dyne", "ecma", "flux", "globex"];

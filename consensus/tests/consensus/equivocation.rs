@@ -11,11 +11,12 @@ use tokio::sync::mpsc;
 use waybill_consensus::node::{METADATA_LOG_BYTES, Node, NodeParts};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::{Directory, Identity, Peer};
-use waybill_ledger::audit::{self, EvidenceQuery};
 use waybill_links::{BoxFuture, Handler, Limits, Peers, QueuePermit, Service};
 use waybill_pbft::Timing;
 use waybill_pbft::message::{Message, PrePrepare, Prepare, Status};
 use waybill_pbft::vote::{Kind, Scope, preimage};
+use waybill_receipts::audit;
+use waybill_receipts::audit::EvidenceQuery;
 use waybill_tasks::Tasks;
 use waybill_types::entry::{CreateTopic, SystemChange};
 use waybill_types::{

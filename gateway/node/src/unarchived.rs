@@ -15,9 +15,9 @@
 use std::time::Duration;
 use waybill_connector::BatchCopy;
 use waybill_consensus::node::Node;
-use waybill_ledger::archiving::released_before;
 use waybill_ledger::organisation::Command;
 use waybill_ledger::organisation::sinks::{Archived, Mark, SinkId};
+use waybill_receipts::archiving::released_before;
 use waybill_types::{Codec, LedgerId, NodeId};
 
 const LEDGER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -9,7 +9,7 @@ use std::io::BufReader;
 use std::path::PathBuf;
 use waybill_admin::operations::receipts::OfFork;
 use waybill_ledger::genesis::Genesis;
-use waybill_ledger::receipt::verify_fork;
+use waybill_receipts::receipt::verify_fork;
 use waybill_types::{Checkpoint, OrgId};
 
 #[derive(Debug, clap::Subcommand)]

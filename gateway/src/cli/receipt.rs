@@ -19,8 +19,9 @@ use std::time::{Duration, Instant};
 use waybill_admin::dispatch::Request;
 use waybill_admin::operations::receipts::{OfOffset, OfRange};
 use waybill_ledger::genesis::{Agreement, Genesis};
-use waybill_ledger::receipt::{self, Arrived, RequiredRoots, Story, Summary, VerifyError};
 use waybill_protocol::batch::read_for_receipt;
+use waybill_receipts::receipt;
+use waybill_receipts::receipt::{Arrived, RequiredRoots, Story, Summary, VerifyError};
 use waybill_types::OrgId;
 use waybill_types::card::Fingerprint;
 

@@ -11,7 +11,7 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use waybill_admin::operations::statements::ExportStatement;
-use waybill_ledger::statement::{Month, SUMMARY_FILE};
+use waybill_receipts::statement::{Month, SUMMARY_FILE};
 use waybill_types::OrgId;
 
 #[derive(Debug, clap::Args)]

@@ -8,11 +8,11 @@
 //! A node can store a batch without our signature being on the ledger, since the signature may arrive late or never.
 //! Before such batches are deleted or can no longer be pulled, the archive looks for them with [`unsigned`].
 
-use crate::evidence::{LedgerSource, Level, SourceError};
-use crate::global::{GlobalLedger, News, SentBatch, StoreError, Walk};
-use crate::organisation::sinks::Mark;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
+use waybill_ledger::evidence::{LedgerSource, Level, SourceError};
+use waybill_ledger::global::{GlobalLedger, News, SentBatch, StoreError, Walk};
+use waybill_ledger::organisation::sinks::Mark;
 use waybill_types::{Epoch, Height, LedgerId, Offset, OrgId, codec_enum, codec_struct};
 
 /// A step ends once this many batches are due.
@@ -431,7 +431,7 @@ impl Step<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{ORDERS_0, anchored, four, org, story};
+    use waybill_ledger::fixture::{ORDERS_0, anchored, four, org, story};
     use waybill_storage::archive::Archive;
 
     #[test]

@@ -1,28 +1,31 @@
 //! This module fuzzes the files that one organisation is given by another, such as receipts and the genesis.
 
-use super::{STORY, with_archive};
-use crate::fixture::{Chain, anchored, four, handed_over, rooted};
-use crate::fork::Fork;
-use crate::genesis::Genesis;
-use crate::manifest::Manifest;
 use crate::receipt::content_fixture::{Stocked, bundle, manifest, read};
 use crate::receipt::{
     Arrived, Extent, ReadBatch, Receipt, Summary, export, export_fork, stories, verify, verify_fork, with_checksums,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use std::sync::LazyLock;
+use waybill_ledger::fixture::{Chain, anchored, four, handed_over, rooted};
+use waybill_ledger::fork::Fork;
+use waybill_ledger::fuzzing::{STORY, with_archive};
+use waybill_ledger::genesis::Genesis;
+use waybill_ledger::manifest::Manifest;
 use waybill_types::digest::Hasher;
 use waybill_types::fuzzing::{Target, canonical};
 use waybill_types::{Checkpoint, Codec, Offset};
 
+/// The fuzz targets of this crate.
+pub const TARGETS: [Target; 2] = [RECEIPT, GENESIS];
+
 /// A receipt. Where the first byte is `1`, the digest in its last line is put right; where it is `2`, a bundle's
 /// checksums are; where it is `3`, the bundle's frames are read as those of a fork, and where it is `4`, as those of
 /// format 3. After `5` comes a manifest, and after `6` a file as it arrives by mail.
-pub(super) const RECEIPT: Target =
+const RECEIPT: Target =
     Target { name: "ledger_receipt", run: run_receipt, seeds: receipt_seeds, memory_bytes: (1 << 20, 256) };
 
 /// `0` and a genesis as JSON, or `1` and its encoding.
-pub(super) const GENESIS: Target =
+const GENESIS: Target =
     Target { name: "ledger_genesis", run: run_genesis, seeds: genesis_seeds, memory_bytes: (256 << 10, 128) };
 
 fn run_receipt(input: &[u8]) -> bool {

@@ -46,7 +46,7 @@ pub fn signed_batches(entry: &LedgerEntry) -> Option<(RangeInclusive<Offset>, Ba
 impl Inclusion {
     /// Builds the proof for the batches in `all` that `is_wanted` picks. Returns `None` unless `signed` is the root of
     /// `all`.
-    pub(crate) fn new(
+    pub fn new(
         leaf_index: u64,
         signed: BatchesRoot,
         all: &[ReceivedBatch],
@@ -70,7 +70,7 @@ impl Inclusion {
 
     /// Checks that this inclusion proves exactly the batches in `sent`, and returns the commitments that the receiver
     /// has signed. `sent` holds the batches as they were originally sent, keyed by first offset.
-    pub(crate) fn verify(
+    pub fn verify(
         &self,
         signed: BatchesRoot,
         sent: BTreeMap<Offset, ReceivedBatch>,
@@ -82,7 +82,7 @@ impl Inclusion {
 
     /// Reduces the proof to the batches whose first offsets `is_kept` picks. The inclusion must already have been
     /// [verified](Self::verify) with the same `sent`.
-    pub(crate) fn narrow(
+    pub fn narrow(
         &self,
         signed: BatchesRoot,
         sent: BTreeMap<Offset, ReceivedBatch>,

@@ -70,7 +70,7 @@ pub enum Level {
 
 impl Level {
     /// Whether evidence of this level about `org` belongs in a receipt for `receiver`. `None` stands for all receivers.
-    pub(crate) fn concerns(self, org: &OrgId, receiver: Option<&OrgId>) -> bool {
+    pub fn concerns(self, org: &OrgId, receiver: Option<&OrgId>) -> bool {
         use Level::{Erased, Rejected, Released, Rewritten, Sent, TxnAborted, TxnCommitted, TxnContradicted};
         matches!(self, Sent | Erased | Rewritten | TxnCommitted | TxnAborted | TxnContradicted | Released | Rejected)
             || self == Level::Dropped
@@ -78,7 +78,7 @@ impl Level {
     }
 
     /// If this leaf by `actor` ends a Kafka transaction, returns the transaction and its outcome.
-    pub(crate) fn of_txn(leaf: &Leaf, actor: &OrgId) -> Option<(TxnId, Level)> {
+    pub fn of_txn(leaf: &Leaf, actor: &OrgId) -> Option<(TxnId, Level)> {
         const EXPIRED: Outcome = Outcome::Rejected(Rejection::TxnExpired);
         match &leaf.entry {
             LedgerEntry::Marker(marker) => {
@@ -96,7 +96,7 @@ impl Level {
     }
 
     /// Whether evidence of this level says how the batch's transaction has ended.
-    pub(crate) const fn is_of_txn(self) -> bool {
+    pub const fn is_of_txn(self) -> bool {
         matches!(self, Level::TxnCommitted | Level::TxnAborted | Level::TxnContradicted)
     }
 

@@ -4,14 +4,14 @@
 
 mod inclusion;
 mod level;
-pub(crate) mod path;
+pub mod path;
 mod proof;
 mod report;
 mod source;
 
 pub use inclusion::{Included, Inclusion, signed_batches};
 pub use level::Level;
-pub(crate) use proof::{BAD_SIGNATURE, NOT_IN_ENVELOPE, NOT_IN_TREE, signer};
+pub use proof::{BAD_SIGNATURE, NOT_IN_ENVELOPE, NOT_IN_TREE, signer};
 pub use proof::{Proof, SignedLeaf};
-pub(crate) use report::{About, Report};
+pub use report::{About, Report};
 pub use source::{Deliveries, LedgerSource, SourceError, SystemSource};

@@ -10,7 +10,7 @@ use waybill_types::Digest;
 use waybill_types::merkle::{node_hash, split_point};
 
 /// The subtrees whose roots form the path for these leaves, which must be ascending and within a tree of `size` leaves.
-pub(crate) fn shared_path(leaves: &[u64], size: u64) -> Vec<Range<u64>> {
+pub fn shared_path(leaves: &[u64], size: u64) -> Vec<Range<u64>> {
     fn walk(leaves: &[u64], tree: Range<u64>, path: &mut Vec<Range<u64>>) {
         if leaves.is_empty() {
             path.push(tree);
@@ -31,7 +31,7 @@ pub(crate) fn shared_path(leaves: &[u64], size: u64) -> Vec<Range<u64>> {
 
 /// Computes the root from a path and leaves, given by index and hash. Returns `None` unless the leaves are ascending
 /// and within the tree, and the whole path is used.
-pub(crate) fn root(leaves: &[(u64, Digest)], size: u64, mut path: &[Digest]) -> Option<Digest> {
+pub fn root(leaves: &[(u64, Digest)], size: u64, mut path: &[Digest]) -> Option<Digest> {
     fn fold(leaves: &[(u64, Digest)], tree: Range<u64>, path: &mut &[Digest]) -> Option<Digest> {
         let Some((_, first)) = leaves.first() else { return path.split_off_first().copied() };
         if tree.end - tree.start == 1 {
@@ -53,7 +53,7 @@ pub(crate) fn root(leaves: &[(u64, Digest)], size: u64, mut path: &[Digest]) -> 
 
 /// Derives the path for the leaves in `kept` from the path for all of `leaves`. `kept` must be an ascending subset of
 /// their indices.
-pub(crate) fn narrow(leaves: &[(u64, Digest)], size: u64, path: &[Digest], kept: &[u64]) -> Option<Vec<Digest>> {
+pub fn narrow(leaves: &[(u64, Digest)], size: u64, path: &[Digest], kept: &[u64]) -> Option<Vec<Digest>> {
     fn subtree(known: &HashMap<Range<u64>, Digest>, tree: Range<u64>) -> Option<Digest> {
         if known.contains_key(&tree) || tree.end - tree.start < 2 {
             return known.get(&tree).copied();

@@ -7,9 +7,12 @@ use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::merkle::{leaf_hash, verify_inclusion};
 use waybill_types::{Certificate, Codec, Digest, Leaf, Member, Signature, codec_struct};
 
-pub(crate) const NOT_IN_TREE: &str = "the entry is not in the checkpoint's tree";
-pub(crate) const NOT_IN_ENVELOPE: &str = "the entry is not in the envelope that the actor signed";
-pub(crate) const BAD_SIGNATURE: &str = "the actor's signature does not verify";
+/// The reason for refusing a proof whose path does not lead to the certified root.
+pub const NOT_IN_TREE: &str = "the entry is not in the checkpoint's tree";
+/// The reason for refusing a proof whose branch does not lead to the signed envelope.
+pub const NOT_IN_ENVELOPE: &str = "the entry is not in the envelope that the actor signed";
+/// The reason for refusing a proof whose envelope has a wrong signature.
+pub const BAD_SIGNATURE: &str = "the actor's signature does not verify";
 
 /// A leaf with its origin's signature: what a receipt shows besides the path to the ledger's root.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +42,7 @@ pub struct Proof {
 
 impl Proof {
     /// Verifies both paths and the signature, and returns the leaf and its signer.
-    pub(crate) fn verify(&self, certificate: &Certificate, members: &[Member]) -> Result<(Leaf, Member), &'static str> {
+    pub fn verify(&self, certificate: &Certificate, members: &[Member]) -> Result<(Leaf, Member), &'static str> {
         let checkpoint = &certificate.checkpoint;
         let hash = leaf_hash(&self.leaf);
         if !verify_inclusion(&hash, self.index, checkpoint.tree_size, &self.path, &checkpoint.tree_root) {
@@ -61,7 +64,7 @@ impl Proof {
 }
 
 /// The node that signed an envelope. A node whose key was replaced appears in `members` once per key.
-pub(crate) fn signer<'a>(
+pub fn signer<'a>(
     members: &'a [Member],
     header: &EnvelopeHeader,
     signature: &Signature,

@@ -8,16 +8,20 @@ use waybill_types::conditions::Ruling;
 use waybill_types::{Leaf, LedgerEntry, Offset, OrgId, Outcome};
 
 /// Evidence of one level about one organisation.
-pub(crate) struct Report<'a> {
+pub struct Report<'a> {
+    /// What has happened, such as a retrieval or a receipt.
     pub level: Level,
+    /// The organisation that the evidence is about.
     pub org: &'a OrgId,
+    /// The offsets that the evidence covers.
     pub about: About,
     /// Whether the report counts only for batches that the reporting organisation has sent.
     pub is_senders_word: bool,
 }
 
+/// The offsets that a [`Report`] covers.
 #[derive(Clone, Copy)]
-pub(crate) enum About {
+pub enum About {
     /// An inclusive range of offsets.
     Offsets(Offset, Offset),
     /// The whole batch that has this offset.

@@ -3,8 +3,8 @@
 //! The input's first byte selects which of the two is fuzzed.
 
 use super::{DATABASE_MEMORY_BYTES, with_archive};
-use crate::global::{Deletions, DeletionsWanted, GlobalLedger, ProvedDeletions};
 use crate::fixture::{Chain, ORDERS_0, START_MS, advance, anchored, erased, four_upgraded, story};
+use crate::global::{Deletions, DeletionsWanted, GlobalLedger, ProvedDeletions};
 use std::sync::LazyLock;
 use waybill_types::fuzzing::{Target, canonical};
 use waybill_types::{Codec, Offset};

@@ -351,7 +351,7 @@ impl GlobalLedger {
     }
 
     /// The leaf of the valid rewrite that gave a batch this payload.
-    pub(crate) fn rewrite_to(
+    pub fn rewrite_to(
         &self,
         ledger: LedgerId,
         batch: &SentBatch,
@@ -364,7 +364,7 @@ impl GlobalLedger {
 
     /// Returns the first drop of a batch's file by its sender, and the first by the topic's owner. Drops by anyone else
     /// do not count.
-    pub(crate) fn drops(&self, ledger: LedgerId, batch: &SentBatch) -> Result<BTreeMap<OrgId, Covered>, StoreError> {
+    pub fn drops(&self, ledger: LedgerId, batch: &SentBatch) -> Result<BTreeMap<OrgId, Covered>, StoreError> {
         let mut drops = BTreeMap::new();
         let Some(file) = batch.send.file(batch.base_offset) else { return Ok(drops) };
         let owner = self.topic_by_id(ledger.topic).map(|known| known.topic.owner.clone());

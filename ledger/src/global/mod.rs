@@ -43,6 +43,8 @@ mod news;
 mod one_sided;
 mod own;
 mod parties;
+#[cfg(feature = "fuzzing")]
+mod probes;
 mod rows;
 mod sharing;
 mod sift;
@@ -64,10 +66,10 @@ pub use epochs::KnownEpoch;
 pub use equivocations::RecordedEquivocation;
 pub use extract::{CheckedListing, Completeness, EARLIER_CONTRACTS, ExtractError, Listing, ListingWanted};
 pub use forget::Forgotten;
-pub(crate) use news::News;
+pub use news::News;
 pub use rows::KnownTopic;
 pub use snapshot::SnapshotError;
-pub(crate) use spans::Span;
+pub use spans::Span;
 pub use view::LedgerView;
 pub use walk::Walk;
 
@@ -403,7 +405,3 @@ impl GlobalLedger {
 fn check_rules(rules: Rules) -> Result<(), StoreError> {
     if rules.are_known() { Ok(()) } else { Err(StoreError::NewerRules(rules)) }
 }
-
-#[cfg(test)]
-#[path = "../../tests/ledger/global/mod.rs"]
-mod tests;

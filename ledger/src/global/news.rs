@@ -9,9 +9,16 @@ use crate::evidence::{About, Level, Report};
 use waybill_types::{Height, LedgerId, Offset, OrgId};
 
 /// Evidence that no earlier leaf gave.
-pub(crate) enum News {
-    /// A report of one level about one organisation, with the offsets that it is the first to cover.
-    Report { level: Level, org: OrgId, covered: Covered },
+pub enum News {
+    /// A report of one level about one organisation.
+    Report {
+        /// What has happened, such as a retrieval or a receipt.
+        level: Level,
+        /// The organisation that the report is about.
+        org: OrgId,
+        /// The offsets that the report is the first to cover.
+        covered: Covered,
+    },
     /// This leaf ends a transaction.
     TxnEnd(u64),
 }
@@ -19,7 +26,7 @@ pub(crate) enum News {
 impl GlobalLedger {
     /// Returns the new evidence in a block about the offsets before `end`, except for commits, rewrites and drops. The
     /// result is empty if the block has been cut off.
-    pub(crate) fn news(&self, ledger: LedgerId, height: Height, end: Offset) -> Result<Vec<News>, StoreError> {
+    pub fn news(&self, ledger: LedgerId, height: Height, end: Offset) -> Result<Vec<News>, StoreError> {
         let Some(row) = self.block_row(ledger, height)? else { return Ok(Vec::new()) };
         let leaves = row.leaves()?;
         let system = self.system();

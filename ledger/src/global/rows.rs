@@ -69,7 +69,7 @@ codec_struct!(KnownTopic { topic, leaf_index });
 
 impl KnownTopic {
     /// The `leaf_index` of a private topic.
-    pub(crate) const AT_HOME: u64 = u64::MAX;
+    pub const AT_HOME: u64 = u64::MAX;
 }
 
 /// Leaves that a node never had, because it continued from another node's cut. No inclusion path can cross them.

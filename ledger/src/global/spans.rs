@@ -11,15 +11,19 @@ use strum::VariantArray;
 use waybill_types::{Offset, OrgId};
 
 /// Consecutive offsets of one batch that have the same evidence.
-pub(crate) struct Span {
+pub struct Span {
+    /// The batch that contains the span.
     pub batch: SentBatch,
+    /// The span's first offset.
     pub first: Offset,
+    /// The span's last offset, which belongs to it.
     pub last: Offset,
     /// The first leaf for each level and organisation, sorted in that order. No leaf is older than the batch's `Send`.
     pub evidence: Vec<(Level, OrgId, u64)>,
 }
 
 impl Span {
+    /// Returns the indices of the leaves that hold the span's evidence.
     pub fn leaves(&self) -> impl Iterator<Item = u64> {
         self.evidence.iter().map(|(.., index)| *index)
     }
@@ -30,7 +34,7 @@ type Position<'a> = (Track<'a>, Option<Covered>);
 
 impl LedgerView<'_> {
     /// The first spans among these offsets: at most `count`, and only as many as one certificate can prove.
-    pub(crate) fn spans(&self, offsets: RangeInclusive<Offset>, count: usize) -> Result<Vec<Span>, SourceError> {
+    pub fn spans(&self, offsets: RangeInclusive<Offset>, count: usize) -> Result<Vec<Span>, SourceError> {
         let (mut next, last) = offsets.into_inner();
         let batches = self.global.row_sent_from(self.ledger, next, count)?;
         let Some(first) = batches.first() else { return Ok(Vec::new()) };

@@ -24,7 +24,7 @@ impl GlobalLedger {
     }
 
     /// The leaves of the system ledger here from the first on, read as the iterator advances.
-    pub(crate) fn system_leaves(&self) -> Box<dyn Iterator<Item = Result<Vec<Leaf>, StoreError>> + '_> {
+    pub fn system_leaves(&self) -> Box<dyn Iterator<Item = Result<Vec<Leaf>, StoreError>> + '_> {
         let Some(extract) = self.extract_in_use() else {
             return Box::new((1..=self.whole_height(LedgerId::SYSTEM)).map(|height| self.system_block(height)));
         };

@@ -31,13 +31,13 @@ impl<'a> LedgerView<'a> {
     }
 
     /// The network as this node knows it.
-    pub(crate) fn system(&self) -> Arc<SystemState> {
+    pub fn system(&self) -> Arc<SystemState> {
         self.global.system()
     }
 
     /// Applies `keep` to each envelope that contains one of these leaves, which must be ascending. Each block is read
     /// once. Returns `None` if a leaf is not stored here.
-    pub(crate) fn map_excerpts<T>(
+    pub fn map_excerpts<T>(
         &self,
         mut leaves: &[u64],
         keep: impl Fn(Excerpt) -> T,
@@ -60,7 +60,7 @@ impl<'a> LedgerView<'a> {
     }
 
     /// One inclusion path for several ascending leaves. There must be no gap between them.
-    pub(crate) fn shared_path(&self, leaves: &[u64], tree_size: u64) -> Result<Vec<Digest>, SourceError> {
+    pub fn shared_path(&self, leaves: &[u64], tree_size: u64) -> Result<Vec<Digest>, SourceError> {
         debug_assert!(leaves.is_sorted(), "the leaves are not ascending");
         debug_assert!(leaves.last().is_none_or(|last| *last < tree_size), "a leaf is beyond the tree");
         let stage = Stage::new(&self.global.archive);

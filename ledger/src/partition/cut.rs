@@ -26,22 +26,27 @@ use waybill_types::{Certificate, Codec, Digest, Header, Height, LedgerId, Member
 pub struct Cut {
     pub(crate) certificate: Certificate,
     header: Header,
-    pub(crate) tip: Tip,
+    /// The end of the chain at the cut.
+    pub tip: Tip,
     /// The state machine's state. Kept encoded, since most users do not need it.
     state_machine: Bytes,
     /// The votes and takeovers that ended epochs, in order, each under the certificate of its block.
-    pub(crate) epoch_ends: Vec<ProvedLeaf>,
+    pub epoch_ends: Vec<ProvedLeaf>,
     /// The `Advance` that moved the log start to the cut or beyond. `None` if the whole topic is deleted.
-    pub(crate) advance: Option<ProvedLeaf>,
+    pub advance: Option<ProvedLeaf>,
 }
 codec_struct!(Cut { certificate, header, tip, state_machine, epoch_ends, advance });
 
 /// A leaf, and the path from it to the root that a certificate names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ProvedLeaf {
+pub struct ProvedLeaf {
+    /// The leaf's position in the ledger's Merkle tree.
     pub index: u64,
+    /// The leaf, with the signature of the envelope that brought its entry.
     pub signed: SignedLeaf,
+    /// The inclusion proof of the leaf.
     pub path: Vec<Digest>,
+    /// The certificate of the root at which the path ends.
     pub certificate: Certificate,
 }
 codec_struct!(ProvedLeaf { index, signed, path, certificate });

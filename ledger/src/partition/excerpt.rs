@@ -11,11 +11,16 @@ const MISFIT: ReadError = ReadError::Corrupt("a block's outcomes");
 
 /// One executed envelope. This is the smallest part of a block that can show leaves with their origin's signature.
 #[derive(Clone, Debug)]
-pub(crate) struct Excerpt {
+pub struct Excerpt {
+    /// The height of the block that contains the envelope.
     pub height: Height,
+    /// The time of that block, in milliseconds since 1970.
     pub time_ms: u64,
+    /// The index of the envelope's first leaf in the ledger's tree.
     pub first_leaf: u64,
+    /// The entries, with their origin's signature.
     pub envelope: Envelope,
+    /// The outcome of each entry, in the envelope's order.
     pub outcomes: Vec<Outcome>,
 }
 codec_struct!(Excerpt { height, time_ms, first_leaf, envelope, outcomes });
@@ -26,6 +31,7 @@ impl Excerpt {
         self.first_leaf..self.first_leaf + self.outcomes.len() as u64
     }
 
+    /// Returns one leaf for each entry of the envelope.
     pub fn leaves(&self) -> impl Iterator<Item = Leaf> {
         (0..).map_while(|place| self.leaf(place))
     }

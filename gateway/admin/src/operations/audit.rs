@@ -13,10 +13,11 @@ use bytes::Bytes;
 use futures_util::stream;
 use std::io::{self, Write};
 use tokio::sync::mpsc;
-use waybill_ledger::audit::{self, AuditError, EvidenceQuery, Query};
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::organisation::{AclOperation, CommittedOffset};
 use waybill_node::ledgers::Ledgers;
+use waybill_receipts::audit;
+use waybill_receipts::audit::{AuditError, EvidenceQuery, Query};
 use waybill_tasks::{block_on, spawn_blocking};
 use waybill_types::LedgerId;
 

@@ -11,8 +11,9 @@ use bytes::Bytes;
 use futures_util::{TryStreamExt, stream};
 use tokio::sync::{Semaphore, mpsc};
 use waybill_ledger::evidence::SourceError;
-use waybill_ledger::statement::{self, Local, Month, Query};
 use waybill_node::ledgers::Ledgers;
+use waybill_receipts::statement;
+use waybill_receipts::statement::{Local, Month, Query};
 use waybill_tasks::{block_on, spawn_blocking};
 use waybill_types::OrgId;
 

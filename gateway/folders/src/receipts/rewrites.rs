@@ -6,9 +6,9 @@
 use super::Archive;
 use super::setbacks::Setback;
 use super::writing::read_first_own;
-use waybill_ledger::archiving::Cursor;
 use waybill_ledger::organisation::sinks::Mark;
 use waybill_node::own_batches::{self, Erased};
+use waybill_receipts::archiving::Cursor;
 use waybill_types::{LedgerId, Offset};
 
 /// Whether a rewrite is expected for the batch at this offset, because only some of its records are erased. A file is

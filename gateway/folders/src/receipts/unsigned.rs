@@ -6,10 +6,11 @@
 use super::Archive;
 use super::setbacks::{Place, Setback};
 use std::ops::Range;
-use waybill_ledger::archiving::{self, Due};
 use waybill_ledger::organisation::sinks::Mark;
 use waybill_ledger::state_machine::may_read;
 use waybill_node::whereabouts::Whereabouts;
+use waybill_receipts::archiving;
+use waybill_receipts::archiving::Due;
 use waybill_tasks::blocking;
 use waybill_types::{LedgerId, Offset};
 

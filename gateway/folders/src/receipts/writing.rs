@@ -9,18 +9,18 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_broker::exchange::disclose::own_openings;
 use waybill_broker::files::OwnContent;
-use waybill_ledger::archiving::{Cause, Cursor, Due};
 use waybill_ledger::evidence::Level;
 use waybill_ledger::global::{GlobalLedger, SentBatch};
 use waybill_ledger::manifest::Manifest;
-use waybill_ledger::receipt::{
-    ExportError, Exported, Extent, Selection, VerifyError, export_bundle, export_content_in_memory,
-};
-use waybill_ledger::statement::{Direction, csv};
 use waybill_node::own_batches::Erased;
 use waybill_node::siblings;
 use waybill_node::whereabouts::Whereabouts;
 use waybill_protocol::batch::read_for_receipt;
+use waybill_receipts::archiving::{Cause, Cursor, Due};
+use waybill_receipts::receipt::{
+    ExportError, Exported, Extent, Selection, VerifyError, export_bundle, export_content_in_memory,
+};
+use waybill_receipts::statement::{Direction, csv};
 use waybill_tasks::blocking;
 use waybill_types::calendar::utc;
 use waybill_types::content::{Opening, Record};

@@ -27,12 +27,13 @@ use waybill_connector::Removal;
 use waybill_connector::store::{Disposal, Label, Labelled, Origin, StoreError};
 use waybill_consensus::node::Waiter;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::audit::{self, Copies};
 use waybill_ledger::global::SentBatch;
 use waybill_ledger::partition::{BatchEntry, Reader};
 use waybill_ledger::state_machine::{ERASURES_MAX, Erasure, authorise_sender};
 use waybill_links::Service;
 use waybill_protocol::batch::{Canonical, WholeRecords};
+use waybill_receipts::audit;
+use waybill_receipts::audit::Copies;
 use waybill_types::entry::Destroy;
 use waybill_types::{Codec, Commitment, Height, LedgerEntry, LedgerId, Offset, Rules};
 

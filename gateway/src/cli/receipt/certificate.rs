@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 use waybill_admin::operations::receipts::SignedGenesis;
 use waybill_ledger::genesis::Agreement;
-use waybill_ledger::receipt::Arrived;
 use waybill_protocol::batch::read_for_receipt;
+use waybill_receipts::receipt::Arrived;
 use waybill_web::certificate::{self, Mark, RECEIPT_BYTES_MAX};
 
 #[derive(Debug, clap::Args)]

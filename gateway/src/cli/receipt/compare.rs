@@ -4,7 +4,7 @@ use super::CliError;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
-use waybill_ledger::receipt::{Story, VerifyError};
+use waybill_receipts::receipt::{Story, VerifyError};
 use waybill_types::Digest;
 use waybill_types::digest::Hasher;
 

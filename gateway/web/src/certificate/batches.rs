@@ -5,8 +5,8 @@
 use super::Mark;
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use waybill_ledger::receipt::{Content, Event, Story};
 use waybill_ledger::evidence::Level;
+use waybill_receipts::receipt::{Content, Event, Story};
 use waybill_types::content::Record;
 use waybill_types::{Offset, OrgId, hex};
 

@@ -7,7 +7,7 @@ use super::signed::visible;
 use maud::{Markup, html};
 use std::collections::BTreeSet;
 use waybill_ledger::evidence::Level;
-use waybill_ledger::receipt::{Event, Story, offsets};
+use waybill_receipts::receipt::{Event, Story, offsets};
 use waybill_types::OrgId;
 use waybill_types::calendar::utc;
 

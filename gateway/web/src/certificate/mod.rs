@@ -33,7 +33,8 @@ pub use document::{checker, policy};
 use batches::Batch;
 use bytes::Bytes;
 use waybill_ledger::genesis::{Agreement, Genesis};
-use waybill_ledger::receipt::{self, Page, ReadBatch, VerifyError};
+use waybill_receipts::receipt;
+use waybill_receipts::receipt::{Page, ReadBatch, VerifyError};
 use waybill_types::{Codec, Offset, OrgId, Signature, codec_struct};
 
 /// The size of the largest receipt that goes into a certificate. Email allows little more.

@@ -7,8 +7,8 @@ use super::batches::{Batch, Excerpt, Row};
 use maud::{Markup, html};
 use waybill_ledger::evidence::Level;
 use waybill_ledger::manifest::Manifest;
-use waybill_ledger::receipt::{Content, Party, SignedFor};
 use waybill_protocol::text::is_disruptive;
+use waybill_receipts::receipt::{Content, Party, SignedFor};
 use waybill_types::{LedgerEntry, OrgId};
 
 /// A sentence about a batch.

@@ -6,8 +6,9 @@ use crate::pages::widgets::{Tone, ago, badge, count, folded, offsets, receipt_li
 use crate::request::link;
 use maud::{Markup, html};
 use std::error::Error;
-use waybill_ledger::audit::{self, Delivery, Query, Row};
 use waybill_node::names::NamedTopic;
+use waybill_receipts::audit;
+use waybill_receipts::audit::{Delivery, Query, Row};
 use waybill_types::access::PartnerOperation;
 use waybill_types::{LedgerId, Offset};
 

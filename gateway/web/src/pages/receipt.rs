@@ -8,10 +8,10 @@ use crate::pages::widgets::{Tone, badge, lines, number, text};
 use crate::{certificate, response};
 use axum::response::Response;
 use maud::{Markup, html};
-use waybill_ledger::receipt;
-use waybill_ledger::receipt::{Arrived, Content, Selection, Story, Summary, VerifyError};
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::batch::{TOO_LARGE_FOR_PAGE, read_for_page};
+use waybill_receipts::receipt;
+use waybill_receipts::receipt::{Arrived, Content, Selection, Story, Summary, VerifyError};
 use waybill_types::content::Record;
 use waybill_types::{LedgerId, Offset, Rules};
 

@@ -2,11 +2,11 @@
 //!
 //! It lists who has destroyed their copies, who keeps them and why, and who has not responded.
 
-use crate::evidence::{LedgerSource, Level, SourceError};
-use crate::global::{GlobalLedger, StoreError};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use waybill_ledger::evidence::{LedgerSource, Level, SourceError};
+use waybill_ledger::global::{GlobalLedger, StoreError};
 use waybill_types::calendar::utc;
 use waybill_types::{LedgerEntry, LedgerId, Offset, OrgId};
 

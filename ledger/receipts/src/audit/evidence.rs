@@ -1,14 +1,13 @@
 //! This report lists the replicas that the global ledger proves to have signed conflicting votes.
 
 use super::AuditError;
-use crate::global::{GlobalLedger, RecordedEquivocation};
-use crate::state_machine::SystemState;
 use serde::Serialize;
 use std::io::{self, Write};
+use waybill_ledger::global::{GlobalLedger, RecordedEquivocation};
+use waybill_ledger::state_machine::SystemState;
 use waybill_types::calendar::utc;
 use waybill_types::columns::{Column, Columns};
-use waybill_types::hex;
-use waybill_types::{Digest, Height, LedgerId, NodeId, Signature};
+use waybill_types::{Digest, Height, LedgerId, NodeId, Signature, hex};
 
 /// Selects the ledgers to report on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

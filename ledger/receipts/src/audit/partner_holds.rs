@@ -1,10 +1,10 @@
 //! This module turns the history of holds on partners into rows of the [permissions](super::permissions) report.
 
 use super::Permission;
-use crate::state_machine::{SystemState, Topic};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
+use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_types::calendar::utc;
 use waybill_types::entry::SystemChange;
 use waybill_types::holds::HoldScope;

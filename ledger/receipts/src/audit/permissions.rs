@@ -4,11 +4,11 @@
 
 use super::AuditError;
 use super::partner_holds::{HoldHistory, HoldStory};
-use crate::global::{GlobalLedger, KnownTopic};
-use crate::state_machine::{SystemEvent, SystemState, Topic, Unaccepted};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+use waybill_ledger::global::{GlobalLedger, KnownTopic};
+use waybill_ledger::state_machine::{SystemEvent, SystemState, Topic, Unaccepted};
 use waybill_types::access::PartnerOperation;
 use waybill_types::calendar::utc;
 use waybill_types::columns::{Column, Columns};

@@ -1,10 +1,10 @@
 //! These tests audit the fixture's standard story on a global ledger that holds only blocks.
 
 use super::*;
-use crate::fixture;
-use crate::fixture::{Chain, ORDERS_0, START_MS, equivocation, four, member, receive, retrieve, send, story};
-use crate::genesis::Genesis;
-use crate::global::{Anchor, Answer, Command};
+use waybill_ledger::fixture;
+use waybill_ledger::fixture::{Chain, ORDERS_0, START_MS, equivocation, four, member, receive, retrieve, send, story};
+use waybill_ledger::genesis::Genesis;
+use waybill_ledger::global::{Anchor, Answer, Command};
 use waybill_storage::archive::Archive;
 use waybill_types::{Codec, LedgerEntry, Membership, OrgId, Outcome, Rejection, Rules};
 

@@ -2,9 +2,9 @@
 //!
 //! A receipt carries only those of its own signers, so that its size does not grow with the network.
 
-use crate::evidence::SystemSource;
-use crate::keyring::Keyring;
 use std::collections::BTreeSet;
+use waybill_ledger::evidence::SystemSource;
+use waybill_ledger::keyring::Keyring;
 use waybill_types::card::SignedCard;
 use waybill_types::{Leaf, LedgerEntry, Membership, NetworkChange, NodeId, OrgId, Rules};
 

@@ -1,9 +1,9 @@
 //! This module checks a batch in a receipt against the commitments that a story proves.
 
 use super::{ParseError, Story, VerifyError};
-use crate::evidence::Level;
-use crate::manifest::Manifest;
 use bytes::Bytes;
+use waybill_ledger::evidence::Level;
+use waybill_ledger::manifest::Manifest;
 use waybill_types::content::{Opening, Record};
 use waybill_types::entry::SendEntry;
 use waybill_types::{Commitment, Offset, OrgId};

@@ -1,13 +1,15 @@
 //! These fixtures are ledgers with real batches, for tests of receipts with content.
 
 use super::{ContentIo, ExportError, Extent, Selection, export_bundle, export_content};
-use crate::evidence::SourceError;
-use crate::fixture::{Chain, ORDERS, ORDERS_0, START_MS, anchored, create_orders, receive, retrieve, rooted, send};
-use crate::global::GlobalLedger;
-use crate::manifest::Manifest;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use waybill_ledger::evidence::SourceError;
+use waybill_ledger::fixture::{
+    Chain, ORDERS, ORDERS_0, START_MS, anchored, create_orders, receive, retrieve, rooted, send,
+};
+use waybill_ledger::global::GlobalLedger;
+use waybill_ledger::manifest::Manifest;
 use waybill_storage::archive::Archive;
 use waybill_types::content::{Opening, Record};
 use waybill_types::digest::Hasher;
@@ -38,7 +40,7 @@ impl Stocked {
         let all = [(&three, 3), (&sealed, 1), (&three, 3), (&one, 1), (&manifest, 1)];
         let blocks = vec![
             (1, all.map(|(opening, count)| sent(opening, count, None)).into()),
-            (2, vec![receive(0, 8), crate::fixture::commit(1)]),
+            (2, vec![receive(0, 8), waybill_ledger::fixture::commit(1)]),
             (1, vec![erase(5), erase(6)]),
             (1, vec![rewrite(&three, &two)]),
             (1, vec![rewrite(&two, &one)]),
@@ -167,7 +169,7 @@ fn executed(archive: Archive, content: &str, blocks: Vec<(u32, Vec<LedgerEntry>)
     let mut create = create_orders(&[1, 2, 3, 4]);
     if let LedgerEntry::System(SystemChange::CreateTopic(create)) = &mut create {
         create.partitions.truncate(1);
-        create.settings.push((crate::state_machine::CONTENT.into(), content.into()));
+        create.settings.push((waybill_ledger::state_machine::CONTENT.into(), content.into()));
     }
     let mut system = Chain::system(&genesis);
     system.execute(START_MS, vec![(1, vec![create])]);

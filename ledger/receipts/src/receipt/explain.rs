@@ -1,7 +1,7 @@
 //! This module renders a [`Story`] as sentences, for readers who know nothing about ledgers.
 
 use super::{Event, Story, refusal};
-use crate::evidence::Level;
+use waybill_ledger::evidence::Level;
 use waybill_types::calendar::utc;
 use waybill_types::conditions::Ruling;
 use waybill_types::entry::SendEntry;

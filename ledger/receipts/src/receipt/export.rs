@@ -5,14 +5,14 @@
 use super::carried::Carried;
 use super::verify::{VerifyError, verify_with};
 use super::{Evidence, Note, Receipt, Step, received};
-use crate::evidence::{
+use std::collections::BTreeSet;
+use waybill_ledger::evidence::{
     Deliveries, Inclusion, LedgerSource, Level, Proof, SignedLeaf, SourceError, SystemSource, signed_batches,
 };
-use crate::genesis::Genesis;
-use crate::global::KnownTopic;
-use crate::state_machine::Topic;
-use crate::witness::Countersigned;
-use std::collections::BTreeSet;
+use waybill_ledger::genesis::Genesis;
+use waybill_ledger::global::KnownTopic;
+use waybill_ledger::state_machine::Topic;
+use waybill_ledger::witness::Countersigned;
 use waybill_types::{Certificate, Codec, Leaf, LedgerEntry, LedgerId, Member, Membership, Offset, Outcome};
 
 /// Why no receipt can be made.

@@ -3,9 +3,9 @@
 //! `docs/reference/receipts.md` lists the fields.
 
 use super::{Event, Orderers, Party, Story};
-use crate::evidence::Level;
-use crate::witness::Countersignature;
 use serde_json::{Value, json};
+use waybill_ledger::evidence::Level;
+use waybill_ledger::witness::Countersignature;
 use waybill_types::conditions::Ruling;
 use waybill_types::{LedgerEntry, LedgerId, OrgId, Takeover};
 

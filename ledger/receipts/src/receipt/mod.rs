@@ -13,7 +13,7 @@
 //! # The chain of trust
 //! Genesis -> system ledger's certificate -> topic's creation -> partition's replicas and first body -> cluster ->
 //! (certificate -> the next epoch's replicas ->) partition's certificate -> leaf -> envelope's signature by the actor's
-//! own key. Each key must also lead back to its organisation's root ([`keyring`](crate::keyring)), whatever the ledgers
+//! own key. Each key must also lead back to its organisation's root ([`keyring`](waybill_ledger::keyring)), whatever the ledgers
 //! say. A `Receive` with a root counts only with a path from the batch to it, so the content rests on the keys of
 //! sender and receiver alone. Checksums only distinguish a damaged file from a forged one. A verified receipt yields a
 //! [`Story`].
@@ -36,7 +36,6 @@ mod note;
 mod orderers;
 mod parties;
 mod proof;
-mod reader;
 mod received;
 mod show;
 mod signers;
@@ -70,8 +69,8 @@ pub(crate) use bundle::with_checksums;
 pub use story::refusal;
 pub(crate) use times::reconcile;
 
-use crate::evidence::{Inclusion, Level, Proof};
-use crate::witness::Countersignature;
+use waybill_ledger::evidence::{Inclusion, Level, Proof};
+use waybill_ledger::witness::Countersignature;
 use waybill_types::card::SignedCard;
 use waybill_types::{NetworkChange, NetworkId, Offset, OrgId, TopicId};
 
@@ -129,7 +128,9 @@ pub struct Evidence {
     pub proof: Proof,
 }
 
-#[cfg(any(test, feature = "fuzzing"))]
-pub(crate) mod content_fixture;
+#[cfg(feature = "fuzzing")]
+#[allow(clippy::unwrap_used)]
+#[doc(hidden)]
+pub mod content_fixture;
 #[cfg(test)]
 mod tests;

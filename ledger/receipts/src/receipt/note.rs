@@ -3,14 +3,13 @@
 //! The format is a C2SP signed note (`tlog-checkpoint`).
 
 use super::text::{Lines, ParseError, base64, line};
-use crate::witness::{COUNTERSIGNATURES_MAX, Countersignature};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use waybill_ledger::witness::{COUNTERSIGNATURES_MAX, Countersignature};
 use waybill_types::checkpoint::{CertificateError, note_name};
-use waybill_types::hex;
 use waybill_types::{
     Certificate, Checkpoint, ClusterId, Codec, DecodeError, Digest, LedgerId, Membership, NetworkId, NodeId, OrgId,
-    Signature, TopicId,
+    Signature, TopicId, hex,
 };
 
 /// A parsing limit, far above the number of replicas in any cluster.

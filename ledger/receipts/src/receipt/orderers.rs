@@ -1,9 +1,9 @@
 //! This module says, in plain words, who sequenced a story's events and who countersigned them.
 
 use super::Story;
-use crate::witness::CLOCK_TOLERANCE_MS;
 use std::collections::BTreeSet;
 use std::fmt;
+use waybill_ledger::witness::CLOCK_TOLERANCE_MS;
 use waybill_types::calendar::utc;
 use waybill_types::{Membership, OrgId};
 

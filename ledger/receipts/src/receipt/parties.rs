@@ -1,11 +1,11 @@
 //! This module identifies a story's signers, by the roots that certified their keys and by their cards.
 
 use super::{Event, ParseError, Story, VerifyError};
-use crate::genesis::Agreement;
-use crate::keyring::Keyring;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use waybill_ledger::genesis::Agreement;
+use waybill_ledger::keyring::Keyring;
 use waybill_types::card::{Card, Fingerprint, SignedCard};
 use waybill_types::{NodeId, OrgId, PublicKey};
 

@@ -1,8 +1,8 @@
 //! This module writes and parses a [`Proof`] in a text receipt.
 
 use super::text::{Lines, ParseError, base64, line};
-use crate::evidence::Proof;
 use base64::{Engine, engine::general_purpose::STANDARD};
+use waybill_ledger::evidence::Proof;
 use waybill_types::{Digest, Signature};
 
 /// No tree is higher than this.

@@ -1,8 +1,8 @@
 //! This module proves and checks what a receiver has signed for: only offsets, or the batch's bytes.
 
 use super::{Event, Story, VerifyError};
-use crate::evidence::{Deliveries, Inclusion, Level, SourceError, signed_batches};
 use std::collections::{BTreeMap, BTreeSet};
+use waybill_ledger::evidence::{Deliveries, Inclusion, Level, SourceError, signed_batches};
 use waybill_types::receive::{BatchesRoot, ReceivedBatch};
 use waybill_types::{Commitment, LedgerEntry, Offset, OrgId};
 

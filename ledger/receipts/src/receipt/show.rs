@@ -3,10 +3,10 @@
 //! The content was written by other people, so all of it is quoted and escaped.
 
 use super::{Content, Story};
-use crate::evidence::Level;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde_json::{Value, json};
+use waybill_ledger::evidence::Level;
 use waybill_types::content::Record;
 use waybill_types::plural::count;
 use waybill_types::{LedgerEntry, OrgId};

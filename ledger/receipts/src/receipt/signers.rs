@@ -8,8 +8,8 @@
 //! From rules 0.3 on, a certified key counts even if no epoch names it, because replicas admit origins without starting
 //! a new epoch.
 
-use crate::keyring::Keyring;
 use std::sync::Arc;
+use waybill_ledger::keyring::Keyring;
 use waybill_types::{Member, Membership, Rules};
 
 pub(super) const UNCERTIFIED_KEY: &str = "it relies on a key that its organisation's root has not certified. If the receipt \

@@ -8,8 +8,9 @@ use super::story::{Handover, Witnesses};
 use super::text::{Lines, ParseError, line};
 use super::verify::{Trusted, VerifyError};
 use super::{Note, Orderers};
-use crate::epochs::{self, may_follow, taken_over};
-use crate::evidence::Proof;
+use waybill_ledger::epochs;
+use waybill_ledger::epochs::{may_follow, taken_over};
+use waybill_ledger::evidence::Proof;
 use waybill_types::{Certificate, Codec, Epoch, Leaf, Member, Membership, Reconfiguration, Takeover};
 
 /// More epochs than any honest ledger has. Bounds the work that a file can cause.

@@ -1,12 +1,12 @@
 //! This module defines [`Story`], the facts that a verified receipt proves, and renders it as text.
 
 use super::{Content, Orderers, Party, SignedFor};
-use crate::evidence::Level;
-use crate::state_machine::RefuseReason;
-use crate::witness::Countersignature;
 use core::fmt;
 use core::ops::RangeInclusive;
 use std::collections::BTreeSet;
+use waybill_ledger::evidence::Level;
+use waybill_ledger::state_machine::RefuseReason;
+use waybill_ledger::witness::Countersignature;
 use waybill_types::calendar::utc;
 use waybill_types::conditions::Ruling;
 use waybill_types::entry::SendEntry;

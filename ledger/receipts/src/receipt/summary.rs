@@ -1,9 +1,9 @@
 //! This module summarises all the stories of a receipt on one screen.
 
 use super::{Content, Story};
-use crate::evidence::Level;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use waybill_ledger::evidence::Level;
 use waybill_types::calendar::utc;
 use waybill_types::columns::{Column, Columns};
 use waybill_types::plural::{count, grouped};

@@ -8,14 +8,14 @@ mod signatures;
 mod vectors;
 
 use super::*;
-use crate::evidence::LedgerSource;
-use crate::fixture;
-use crate::fixture::{Chain, START_MS, four, org, receive, retrieve, send, story};
-use crate::genesis::Genesis;
 use proptest::prelude::*;
 use std::fmt::Write;
 use std::sync::LazyLock;
 use strum::VariantArray;
+use waybill_ledger::evidence::LedgerSource;
+use waybill_ledger::fixture;
+use waybill_ledger::fixture::{Chain, START_MS, four, org, receive, retrieve, send, story};
+use waybill_ledger::genesis::Genesis;
 use waybill_types::checkpoint::CertificateError;
 use waybill_types::content::Opening;
 use waybill_types::digest::Hasher;
@@ -335,7 +335,7 @@ fn a_rejected_entry_and_a_strangers_word_prove_nothing() {
     let certificate = orders.certificates.last().unwrap();
     forged.partition_note = Note::new(certificate, &orders.membership).unwrap();
     let proof = |index: u64| {
-        let crate::partition::SignedLeaf { leaf, signed } = orders.signed_leaf(index).unwrap().unwrap();
+        let waybill_ledger::partition::SignedLeaf { leaf, signed } = orders.signed_leaf(index).unwrap().unwrap();
         let (signature, branch) = signed.unwrap();
         let path = orders.inclusion(index, certificate.checkpoint.tree_size).unwrap().unwrap();
         Proof { leaf: leaf.to_bytes(), signature, branch, index, path }

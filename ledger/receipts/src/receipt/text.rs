@@ -5,10 +5,10 @@
 use super::note::{Note, parse_countersignatures, render_countersignatures};
 use super::step::Step;
 use super::{Evidence, RECEIPT_BYTES_MAX, Receipt};
-use crate::evidence::{Level, Proof};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use core::fmt::{self, Write};
 use core::str::FromStr;
+use waybill_ledger::evidence::{Level, Proof};
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, DecodeError, Digest, NetworkId, OrgId, TopicId, hex};
 

@@ -5,7 +5,7 @@
 //! upper bound for the retrieval too.
 
 use super::Event;
-use crate::evidence::Level;
+use waybill_ledger::evidence::Level;
 
 /// Takes the recorded times of one organisation's retrieved, received and committed events, and returns upper bounds
 /// that never decrease.

@@ -5,13 +5,13 @@
 
 use super::{Direction, Local, Query, csv};
 use crate::audit::{self, PermissionQuery};
-use crate::epochs::takeover_in;
-use crate::evidence::{LedgerSource, Level, SourceError};
-use crate::global::{Covered, GlobalLedger, SentBatch, Walk};
-use crate::partition::Reader;
-use crate::state_machine::Topic;
 use std::collections::HashMap;
 use std::ops::{Range, RangeInclusive};
+use waybill_ledger::epochs::takeover_in;
+use waybill_ledger::evidence::{LedgerSource, Level, SourceError};
+use waybill_ledger::global::{Covered, GlobalLedger, SentBatch, Walk};
+use waybill_ledger::partition::Reader;
+use waybill_ledger::state_machine::Topic;
 use waybill_types::access::PartnerOperation;
 use waybill_types::calendar::{parse_utc, utc};
 use waybill_types::entry::SendEntry;

@@ -16,13 +16,13 @@ mod summary;
 
 pub use month::Month;
 
-use crate::evidence::SourceError;
-use crate::global::GlobalLedger;
-use crate::partition::Reader;
 use crate::receipt::{ExportError, Selection, export_bundle};
-use crate::state_machine::Topic;
 use lines::{Access, Line, Lines};
 use summary::Summary;
+use waybill_ledger::evidence::SourceError;
+use waybill_ledger::global::GlobalLedger;
+use waybill_ledger::partition::Reader;
+use waybill_ledger::state_machine::Topic;
 use waybill_types::plural::count;
 use waybill_types::{LedgerId, Offset, OrgId};
 

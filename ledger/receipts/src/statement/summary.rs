@@ -2,10 +2,10 @@
 
 use super::lines::Line;
 use super::{Direction, Query, TABLE_FILE};
-use crate::state_machine::Topic;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
+use waybill_ledger::state_machine::Topic;
 use waybill_types::Offset;
 use waybill_types::calendar::utc;
 use waybill_types::columns::{Column, Columns};

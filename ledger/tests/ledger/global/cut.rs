@@ -3,9 +3,9 @@
 use super::feed::feed;
 use super::parties::{headers, tell, tells_of_batches, told};
 use super::*;
-use crate::fixture::{advance, four_upgraded, handed_over};
-use crate::partition::{Cut, SnapshotError as Refused};
-use crate::receipt::{ExportError, stories, verify};
+use waybill_ledger::fixture::{advance, four_upgraded, handed_over};
+use waybill_ledger::partition::{Cut, SnapshotError as Refused};
+use waybill_receipts::receipt::{ExportError, stories, verify};
 use waybill_types::Offset;
 
 pub(super) const ALL: CutLimits = CutLimits { time_ms: u64::MAX, offset: Offset::MAX };
@@ -113,7 +113,7 @@ pub(super) fn proved(global: &GlobalLedger, offset: Offset) -> Option<Vec<Leaf>>
         receipt => {
             let story = verify(&receipt.unwrap().to_text(), global.genesis()).unwrap();
             // With its neighbours, which may lie beyond a cut or a gap.
-            let bundle = crate::receipt::content_fixture::bundle(global, offset - 1..=offset + 1);
+            let bundle = waybill_receipts::receipt::content_fixture::bundle(global, offset - 1..=offset + 1);
             let bundled: Vec<_> = stories(&bundle[..], global.genesis()).unwrap().map(Result::unwrap).collect();
             assert_eq!(bundled.iter().find(|bundled| bundled.last_offset >= offset).unwrap().events, story.events);
             Some(story.events.into_iter().map(|event| event.leaf).collect())
@@ -153,7 +153,7 @@ fn each_organisation_keeps_the_receipts_that_are_about_it_wherever_a_cut_is_inte
         ("initech", &[5, 920, 1019]),
         ("umbrella", &[920, 1019]),
     ] {
-        let archive = story.node().archive;
+        let archive = story.node().archive_for_tests().clone();
         while open(&archive, uncut.genesis()).cut(ORDERS_0, &org(name), ALL).unwrap() {}
         let global = open(&archive, uncut.genesis());
         for offset in offsets {
@@ -170,7 +170,7 @@ fn each_organisation_keeps_the_receipts_that_are_about_it_wherever_a_cut_is_inte
 fn a_witness_needs_no_more_room_as_the_ledger_goes_on() {
     let mut story = Story::new();
     let global = story.empty_node();
-    let (mut partition, _) = story.partition(&global.archive);
+    let (mut partition, _) = story.partition(global.archive_for_tests());
     let sizes = [1, 2, 3].map(|round| {
         // 1,024 leaves each time.
         story.trade(19, true);
@@ -179,12 +179,15 @@ fn a_witness_needs_no_more_room_as_the_ledger_goes_on() {
         flush(&mut partition);
         story.bring(&global, Height::MAX);
         cut(&global, "umbrella", ALL);
-        bytes(&global.archive)
+        bytes(global.archive_for_tests())
     });
     assert!(sizes[2] < sizes[0] + 2048, "{sizes:?}: only the tree's upper hashes grow");
-    let (_, reader) = story.partition(&global.archive);
+    let (_, reader) = story.partition(global.archive_for_tests());
     assert_eq!(
-        (reader.entries(reader.log_start_offset(), 100).unwrap().len(), reader.log_bytes().unwrap()),
+        (
+            reader.pages(reader.log_start_offset()..).page_size(100).next_page().unwrap().len(),
+            reader.log_bytes().unwrap()
+        ),
         (90, 9000)
     );
     assert!(
@@ -236,7 +239,14 @@ fn a_partition_skips_to_a_cut_and_still_knows_the_batches_that_it_had() {
     story.execute(&mut partition, usize::MAX);
     let check = |reader: &Reader| {
         assert_eq!(
-            reader.entries(0, 4).unwrap().iter().map(|entry| entry.base_offset).collect::<Vec<_>>(),
+            reader
+                .pages(0..)
+                .page_size(4)
+                .next_page()
+                .unwrap()
+                .iter()
+                .map(|entry| entry.base_offset)
+                .collect::<Vec<_>>(),
             [0, 5, 6, 920]
         );
         assert_eq!(reader.log_bytes().unwrap(), 9000);
@@ -304,7 +314,11 @@ fn the_cut_of_a_ledger_for_its_parties_goes_to_them_alone() {
     assert_eq!((cut(&party, "acme", ALL), proved(&party, 0)), (16, before));
     let new = open(&Archive::temporary(), &genesis);
     install(&party, &new);
-    assert!(new.height(ORDERS_0) == 7 && new.cut_of(ORDERS_0).unwrap().is_none() && !tells_of_batches(&new.archive));
+    assert!(
+        new.height(ORDERS_0) == 7
+            && new.cut_of(ORDERS_0).unwrap().is_none()
+            && !tells_of_batches(new.archive_for_tests())
+    );
     new.feed_cut(ORDERS_0, party.cut_of(ORDERS_0).unwrap().unwrap()).unwrap();
     feed(&new, &orders, 7);
     assert_eq!(proved(&new, 16), proved(&party, 16));

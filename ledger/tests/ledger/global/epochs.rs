@@ -3,9 +3,7 @@
 //! Later blocks must be verified against the replicas that the ledger's own blocks name.
 
 use super::*;
-use crate::fixture::{equivocation, handed_over, member};
-use crate::global::keys::Key;
-use crate::global::stage::Stage;
+use waybill_ledger::fixture::{equivocation, handed_over, member};
 use waybill_types::{Checkpoint, NodeId};
 
 /// Everything of `orders`, one command for each certificate.
@@ -134,9 +132,7 @@ fn evidence_names_the_member_of_its_own_epoch_once_its_block_is_there() {
     // A row of a block that is being written, whose ledger does not show it yet.
     let mut early = recorded[0].clone();
     early.height += 1;
-    let mut stage = Stage::new(&global.archive);
-    stage.put(&Key::Equivocation(early.ledger, early.leaf_index + 1), &early);
-    stage.commit();
+    global.put_equivocation(early.leaf_index + 1, &early);
     assert_eq!(global.equivocations(None).map(Result::unwrap).collect::<Vec<_>>(), recorded);
 }
 

@@ -3,10 +3,10 @@
 use super::cut::{ALL, cut, install, proved};
 use super::parties::{tell, tells_of_batches};
 use super::*;
-use crate::audit::{self, AuditError, PermissionQuery};
-use crate::fixture::{advance, among_parties, create_orders, four_upgraded, handed_over};
-use crate::receipt::ExportError;
-use crate::state_machine::home::{Home, HomeCommand, HomeStep};
+use waybill_ledger::fixture::{advance, among_parties, create_orders, four_upgraded, handed_over};
+use waybill_ledger::state_machine::home::{Home, HomeCommand, HomeStep};
+use waybill_receipts::audit::{self, AuditError, PermissionQuery};
+use waybill_receipts::receipt::ExportError;
 use waybill_types::NodeId;
 
 /// Feeds a node what it lacks of a chain, up to a height.

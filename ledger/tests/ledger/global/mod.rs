@@ -11,16 +11,25 @@ mod rules;
 mod takeovers;
 mod txns;
 
-use super::*;
-use crate::evidence::{Deliveries, LedgerSource, Level};
-use crate::fixture;
-use crate::fixture::{Chain, ORDERS, ORDERS_0, START_MS, commit, four, org, receive, refuse, retrieve, send, story};
-use crate::partition::{Applied, Partition, Reader};
-use crate::receipt::export;
+use bytes::Bytes;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use waybill_ledger::evidence::{Deliveries, LedgerSource, Level};
+use waybill_ledger::fixture;
+use waybill_ledger::fixture::{
+    Chain, ORDERS, ORDERS_0, START_MS, commit, four, org, receive, refuse, retrieve, send, story,
+};
+use waybill_ledger::genesis::Genesis;
+use waybill_ledger::global::*;
+use waybill_ledger::partition::{Applied, Partition, Reader};
+use waybill_ledger::state_machine::SystemState;
+use waybill_receipts::receipt::export;
+use waybill_storage::archive::Archive;
 use waybill_types::entry::SystemChange;
 use waybill_types::membership::Membership;
-use waybill_types::{Body, ClusterId, Digest, LedgerEntry, Outcome, TopicId};
+use waybill_types::{
+    Body, Certificate, ClusterId, Codec, Digest, Height, Leaf, LedgerEntry, LedgerId, Outcome, Rules, TopicId,
+};
 
 fn open(archive: &Archive, genesis: &Genesis) -> GlobalLedger {
     GlobalLedger::open(archive.clone(), Arc::new(genesis.clone())).unwrap()
@@ -227,16 +236,16 @@ fn another_clusters_chain_is_rejected_and_another_block_is_a_conflict() {
 
 #[test]
 fn a_deleted_topic_whose_tip_is_damaged_is_an_error_and_not_an_empty_audit() {
-    let (archive, global, mut system, _) = filled(&four());
+    let (_, global, mut system, _) = filled(&four());
     system.execute(START_MS + 6_000, vec![(1, vec![LedgerEntry::System(SystemChange::DeleteTopic(ORDERS))])]);
     system.certify(&[1, 2, 3]);
     apply(&global, 3, &whole(&system));
-    let query = crate::audit::EvidenceQuery { topic: Some("orders".into()), partition: None };
-    assert!(crate::audit::evidence(&global, &query).is_ok());
+    let query = waybill_receipts::audit::EvidenceQuery { topic: Some("orders".into()), partition: None };
+    assert!(waybill_receipts::audit::evidence(&global, &query).is_ok());
 
-    archive.write([(super::keys::Key::Ledger(ORDERS_0).encode(), Some(vec![0xff]))]);
+    global.damage_row(ORDERS_0);
     assert!(matches!(global.check_readable(ORDERS), Err(StoreError::Corrupt { .. })));
-    assert!(crate::audit::evidence(&global, &query).is_err());
+    assert!(waybill_receipts::audit::evidence(&global, &query).is_err());
 }
 
 #[test]
@@ -254,10 +263,9 @@ fn a_topics_blocks_are_taken_after_its_deletion_too() {
     orders.certify(&[0, 1, 3]);
     assert_eq!(apply(&global, 4, &whole(&orders)), Answer::Anchored(5));
     let is_only_in_the_archive = |global: &GlobalLedger| {
-        assert!(global.row(ORDERS_0).is_some());
+        assert!(global.has_row(ORDERS_0));
         assert_eq!(global.deleted_ledgers(None), [ORDERS_0, LedgerId::new(ORDERS, 1)]);
-        let memory = global.memory.read();
-        assert!(!memory.topics.contains_key(&ORDERS) && !memory.ledgers.contains_key(&ORDERS_0));
+        assert!(!global.keeps_in_memory(ORDERS_0));
     };
     is_only_in_the_archive(&global);
     drop(global);
@@ -354,12 +362,10 @@ fn a_damaged_or_forged_snapshot_is_refused() {
     orders.execute(START_MS + 8_000, vec![(1, vec![send(1, 1)])]);
     let mut forged = orders.certify(&[0, 1, 2]);
     forged.signatures[0].1.0[0] ^= 1;
-    let byzantine = Archive::temporary();
-    let forger = open(&byzantine, &genesis);
+    let forger = open(&Archive::temporary(), &genesis);
     apply(&forger, 1, &whole(&system));
     apply(&forger, 2, &whole(&orders));
-    let key = Key::Certificate(ORDERS_0, forged.checkpoint.height).encode();
-    byzantine.write([(key, Some(forged.to_bytes().into()))]);
+    forger.put_certificate(ORDERS_0, &forged);
     let mut snapshot = Vec::new();
     forger.write_snapshot(&mut snapshot).unwrap();
     let refused = global.install_snapshot(&mut snapshot.as_slice());

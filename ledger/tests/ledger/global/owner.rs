@@ -4,12 +4,12 @@
 
 use super::cut::{ALL, cut};
 use super::*;
-use crate::findings::Findings;
-use crate::fixture;
-use crate::fixture::{anchored, change, countersign, member, root, rooted};
-use crate::fork::Fork;
-use crate::receipt::{export_fork, stories, verify, verify_fork};
-use crate::witness::Countersigned;
+use waybill_ledger::findings::Findings;
+use waybill_ledger::fixture;
+use waybill_ledger::fixture::{anchored, change, countersign, member, root, rooted};
+use waybill_ledger::fork::Fork;
+use waybill_ledger::witness::Countersigned;
+use waybill_receipts::receipt::{export_fork, stories, verify, verify_fork};
 use waybill_types::{Membership, Offset, Reconfiguration};
 
 /// The system ledger, and the partition with so many batches of one record, each in a certified block.
@@ -67,12 +67,12 @@ fn a_key_counts_once_its_root_has_certified_it_and_receipts_then_carry_that() {
     let tip = global.head(ORDERS_0).unwrap();
     let orderers = Membership { epoch: certificate.checkpoint.epoch, ..orders.membership.clone() };
     let early = behind.scrutiny().verify_range(&tip, &orders.blocks[3..], &certificate, &orderers);
-    assert_eq!(early, Err(crate::partition::VerifyError::Forged(4)));
+    assert_eq!(early, Err(waybill_ledger::partition::VerifyError::Forged(4)));
     assert!(findings.take().is_empty(), "a node that lacks the key accuses nobody yet");
     assert_eq!(offer(&global, &orders, 4), None);
     let text =
         export(&rooted(), &global.view(LedgerId::SYSTEM), &global.view(ORDERS_0), "orders", 0).unwrap().to_text();
-    for file in [text.into_bytes(), crate::receipt::content_fixture::bundle(&global, 0..=0)] {
+    for file in [text.into_bytes(), waybill_receipts::receipt::content_fixture::bundle(&global, 0..=0)] {
         let story = stories(&file[..], &rooted()).unwrap().next().unwrap().unwrap();
         assert_eq!((&story.events[1].actor, story.keys_are_certified), (&member(7, "globex"), true));
     }
@@ -87,7 +87,7 @@ fn what_the_orderer_signs_in_a_partners_name_is_refused_by_learners_and_never_au
     assert_eq!(orders.execute_forged(2, 1, fixture::receive(0, 0)), [Outcome::Recorded]);
     let certificate = orders.certify(&[0]);
     let learned = global.scrutiny().verify_range(&tip, &orders.blocks[2..], &certificate, &orders.membership);
-    assert_eq!(learned, Err(crate::partition::VerifyError::Forged(3)));
+    assert_eq!(learned, Err(waybill_ledger::partition::VerifyError::Forged(3)));
     assert_eq!(findings.take()[0].0.kind, "forged-signature");
     assert_eq!(offer(&global, &orders, 3), Some(Reason::Unproved));
     assert_eq!(global.view(ORDERS_0).deliveries(0).unwrap().len(), 1, "only the sending");
@@ -110,7 +110,7 @@ fn a_receipt_uses_the_first_checkpoint_with_valid_countersignatures() {
     let shown = |offset| {
         let receipt = export(&rooted(), &global.view(LedgerId::SYSTEM), &global.view(ORDERS_0), "orders", offset);
         let story = verify(&receipt.unwrap().to_text(), &rooted()).unwrap();
-        let file = crate::receipt::content_fixture::bundle(&global, offset..=offset);
+        let file = waybill_receipts::receipt::content_fixture::bundle(&global, offset..=offset);
         assert_eq!(stories(&file[..], &rooted()).unwrap().next().unwrap().unwrap(), story);
         (story.checkpoint.height, story.countersignatures.iter().map(|each| each.node.0).collect::<Vec<_>>())
     };
@@ -145,7 +145,7 @@ fn kept_evidence_stays_countersigned_as_it_was_through_every_cut() {
         let shown = |offset: &Offset| {
             let receipt = export(&rooted(), &global.view(LedgerId::SYSTEM), &global.view(ORDERS_0), "orders", *offset);
             let story = verify(&receipt.unwrap().to_text(), &rooted()).unwrap();
-            let file = crate::receipt::content_fixture::bundle(&global, *offset..=*offset);
+            let file = waybill_receipts::receipt::content_fixture::bundle(&global, *offset..=*offset);
             assert_eq!(stories(&file[..], &rooted()).unwrap().next().unwrap().unwrap(), story);
             assert_eq!(story.countersignatures.len(), 1, "{name} {offset}");
             (story.checkpoint, story.countersignatures)

@@ -2,7 +2,7 @@
 
 use super::feed::feed;
 use super::*;
-use crate::fixture::{among_parties, member};
+use waybill_ledger::fixture::{among_parties, member};
 
 pub(super) fn headers(chain: &Chain, from: usize, certificate: &Certificate) -> Command {
     let blocks = &chain.blocks[from..certificate.checkpoint.height as usize];

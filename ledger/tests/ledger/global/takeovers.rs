@@ -3,9 +3,9 @@
 //! They follow the takeover through commands, snapshots, cuts and receipts, and on a learner.
 
 use super::*;
-use crate::fixture::{advance, anchored, member, rooted};
-use crate::partition::{VerifyError, verify_range};
-use crate::receipt::{stories, verify};
+use waybill_ledger::fixture::{advance, anchored, member, rooted};
+use waybill_ledger::partition::{VerifyError, verify_range};
+use waybill_receipts::receipt::{stories, verify};
 use waybill_types::takeover::{Consent, GAP};
 use waybill_types::{Offset, Rejection, Takeover};
 
@@ -64,13 +64,14 @@ fn receipts_from_both_sides_of_the_gap_verify_also_after_a_cut() {
     let takeovers = |global: &GlobalLedger, offset| {
         let receipt = export(&rooted(), &global.view(LedgerId::SYSTEM), &global.view(ORDERS_0), "orders", offset);
         let story = verify(&receipt.unwrap().to_text(), &rooted()).unwrap();
-        let file = crate::receipt::content_fixture::bundle(global, offset..=offset);
+        let file = waybill_receipts::receipt::content_fixture::bundle(global, offset..=offset);
         assert_eq!(stories(&file[..], &rooted()).unwrap().next().unwrap().unwrap(), story);
         story.handovers.iter().filter_map(|step| Some(step.takeover.as_ref()?.gap())).collect::<Vec<_>>()
     };
     assert_eq!([1, 2, NEXT].map(|offset| takeovers(&global, offset)), [vec![], vec![3..=NEXT - 1], vec![3..=NEXT - 1]]);
-    let all =
-        stories(&crate::receipt::content_fixture::bundle(&global, 0..=Offset::MAX)[..], &rooted()).unwrap().count();
+    let all = stories(&waybill_receipts::receipt::content_fixture::bundle(&global, 0..=Offset::MAX)[..], &rooted())
+        .unwrap()
+        .count();
     assert_eq!(all, 3);
 
     assert_eq!(orders.execute(START_MS, vec![(11, vec![advance(NEXT)])]), [Outcome::Recorded]);
@@ -101,7 +102,7 @@ fn a_learner_follows_and_has_the_gap_as_one_entry() {
         }
         learner.certified(&certificate).unwrap();
     }
-    let entries = reader.entries(2, 9).unwrap();
+    let entries = reader.pages(2..).page_size(9).next_page().unwrap();
     let entries = entries.iter().map(|entry| (entry.base_offset, entry.last_offset(), entry.is_marker()));
     assert_eq!(entries.collect::<Vec<_>>(), [(2, 2, false), (3, NEXT - 1, true), (NEXT, NEXT, false)]);
     assert_eq!(reader.leaf_of_epoch(2).unwrap(), orders.leaf_of_epoch(2).unwrap());

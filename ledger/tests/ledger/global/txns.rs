@@ -2,10 +2,10 @@
 
 use super::cut::{ALL, cut, install, proved};
 use super::*;
-use crate::fixture::{advance, expired, four_upgraded, marker, send_in_txn};
-use crate::receipt::{self, Evidence, ExportError, Receipt, verify};
-use crate::state_machine::TXN_OPEN_MAX_MS;
 use Level::{TxnAborted, TxnCommitted, TxnContradicted};
+use waybill_ledger::fixture::{advance, expired, four_upgraded, marker, send_in_txn};
+use waybill_ledger::state_machine::TXN_OPEN_MAX_MS;
+use waybill_receipts::receipt::{self, Evidence, ExportError, Receipt, verify};
 use waybill_types::Offset;
 use waybill_types::txn::TxnOutcome::{Abort, Commit};
 
@@ -107,7 +107,6 @@ fn sender_and_receiver_keep_the_end_when_a_cut_falls_before_it_and_after_it() {
                 assert_eq!(proved(&global, offset), expected, "{name}: {offset}, cut at {end}");
             }
         }
-        let ends = crate::global::keys::txn_ends_prefix(ORDERS_0);
-        assert_eq!(global.archive.scan(&ends).next().is_none(), kept.is_empty(), "{name}");
+        assert_eq!(global.keeps_txn_ends(ORDERS_0), !kept.is_empty(), "{name}");
     }
 }

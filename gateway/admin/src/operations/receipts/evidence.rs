@@ -12,8 +12,9 @@ use axum::http::StatusCode;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::sync::mpsc;
-use waybill_ledger::receipt::{self, ExportError, Selection};
 use waybill_node::ledgers::Ledgers;
+use waybill_receipts::receipt;
+use waybill_receipts::receipt::{ExportError, Selection};
 use waybill_tasks::{block_on, spawn_blocking};
 use waybill_types::{LedgerId, Offset, OrgId, Rules};
 

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use waybill_ledger::evidence::SourceError;
 use waybill_ledger::global::GlobalLedger;
-use waybill_ledger::receipt::{ContentIo, ExportError, Exported, Extent, Selection, export_bundle, export_content};
 use waybill_protocol::batch::read_for_receipt;
+use waybill_receipts::receipt::{ContentIo, ExportError, Exported, Extent, Selection, export_bundle, export_content};
 use waybill_types::{LedgerId, Offset, TopicId};
 
 /// The offsets that a receipt must cover.

@@ -18,7 +18,7 @@ use waybill_broker::broker::Broker;
 use waybill_broker::exchange::disclose::own_file;
 use waybill_broker::files::{FileError, OwnContent};
 use waybill_ledger::organisation::AclOperation;
-use waybill_ledger::receipt::Exported;
+use waybill_receipts::receipt::Exported;
 use waybill_types::{LedgerId, Offset};
 
 /// Asks for our own copy of a file. Needs `Read`, by the organisation's own ACLs.

@@ -1,12 +1,12 @@
 //! This module holds a bundle's leaves of one ledger, with the certificate and signatures that prove them.
 
-use crate::evidence::path::{self, shared_path};
-use crate::evidence::{NOT_IN_ENVELOPE, NOT_IN_TREE, signer};
-use crate::partition::{Excerpt, SignedLeaf};
 use crate::receipt::VerifyError;
 use crate::receipt::verify::Trusted;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use waybill_ledger::evidence::path::shared_path;
+use waybill_ledger::evidence::{NOT_IN_ENVELOPE, NOT_IN_TREE, path, signer};
+use waybill_ledger::partition::{Excerpt, SignedLeaf};
 use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::{
     Certificate, Checkpoint, ClusterId, Codec, Digest, Epoch, Height, Leaf, LedgerEntry, Member, NodeId, Outcome,

@@ -3,11 +3,11 @@
 use super::export::{Cursor, Writer};
 use super::frames::CONTENT_TITLE;
 use super::{Section, Selection};
-use crate::evidence::{LedgerSource, Level, SourceError};
-use crate::global::{GlobalLedger, Span};
 use crate::receipt::content::Opened;
 use crate::receipt::{ExportError, ReadBatch, Story};
 use std::collections::BTreeMap;
+use waybill_ledger::evidence::{LedgerSource, Level, SourceError};
+use waybill_ledger::global::{GlobalLedger, Span};
 use waybill_types::content::Opening;
 use waybill_types::{Codec, Offset, TopicId};
 

@@ -6,13 +6,13 @@ use super::certified::Extract;
 use super::frames::{FRAME_BYTES_MAX, FrameWriter, TITLE};
 use super::verify::{CLAIMS_MAX, Verifier};
 use super::{Certified, Claim, Exported, Head, Section};
-use crate::evidence::{Deliveries, LedgerSource, Level, SourceError, SystemSource, signed_batches};
-use crate::global::{GlobalLedger, KnownTopic, LedgerView, Span};
 use crate::receipt::carried::Carried;
 use crate::receipt::{ExportError, ParseError, Story, VerifyError, received};
-use crate::witness::{Countersignature, Countersigned};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
+use waybill_ledger::evidence::{Deliveries, LedgerSource, Level, SourceError, SystemSource, signed_batches};
+use waybill_ledger::global::{GlobalLedger, KnownTopic, LedgerView, Span};
+use waybill_ledger::witness::{Countersignature, Countersigned};
 use waybill_types::{Codec, Epoch, LedgerId, Offset, OrgId};
 
 /// The offsets that a bundle covers.

@@ -7,12 +7,12 @@ use super::export::{carried_for, head, steps};
 use super::frames::{FrameReader, FrameWriter, decode, read_up_to};
 use super::verify::{Verifier, follow};
 use super::{Certified, Head};
-use crate::fork::Fork;
-use crate::genesis::Genesis;
-use crate::global::GlobalLedger;
 use crate::receipt::{ExportError, Orderers, ParseError, VerifyError};
 use std::fmt;
 use std::io::Read;
+use waybill_ledger::fork::Fork;
+use waybill_ledger::genesis::Genesis;
+use waybill_ledger::global::GlobalLedger;
 use waybill_types::calendar::utc;
 use waybill_types::{Checkpoint, Codec, DecodeError, NetworkChange, codec_struct};
 

@@ -28,8 +28,8 @@ pub(super) use frames::{CONTENT_TITLE, FrameReader, FrameWriter, TITLE};
 pub use narrow::narrow;
 pub use verify::{Stories, stories, stories_with};
 
-use crate::evidence::Inclusion;
-use crate::witness::Countersignature;
+use waybill_ledger::evidence::Inclusion;
+use waybill_ledger::witness::Countersignature;
 use waybill_types::card::SignedCard;
 use waybill_types::codec::Reader;
 use waybill_types::{Codec, DecodeError, NetworkChange, NetworkId, Offset, codec_struct};

@@ -6,10 +6,10 @@
 use super::frames::{CONTENT_BYTES_MAX, CONTENT_TITLE, FrameReader, FrameWriter, TITLE, decode, read_up_to};
 use super::verify::{Verifier, show_content, stories_with};
 use super::{Certified, Section};
-use crate::genesis::Genesis;
 use crate::receipt::{ParseError, RECEIPT_BYTES_MAX, ReadBatch, Story, VerifyError, received};
 use bytes::Bytes;
 use std::io::Read;
+use waybill_ledger::genesis::Genesis;
 use waybill_types::{ClusterId, Codec, DecodeError, NetworkChange, Offset};
 
 /// Verifies a receipt, and returns the part of it that is about the batches which `is_kept` picks.

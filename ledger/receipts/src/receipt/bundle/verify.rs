@@ -2,16 +2,16 @@
 
 use super::frames::{CONTENT_BYTES_MAX, CONTENT_TITLE, FrameReader, TITLE, decode, read_up_to};
 use super::{Certified, Claim, Head, Section};
-use crate::epochs::takeover_in;
-use crate::genesis::Genesis;
 use crate::receipt::content::Opened;
 use crate::receipt::step::{hand_over, take_over};
 use crate::receipt::verify::{Created, Trusted, event, verify_with};
 use crate::receipt::{Event, ParseError, RECEIPT_BYTES_MAX, ReadBatch, Story, VerifyError, received};
-use crate::state_machine::Topic;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io::Read;
+use waybill_ledger::epochs::takeover_in;
+use waybill_ledger::genesis::Genesis;
+use waybill_ledger::state_machine::Topic;
 use waybill_types::{Certificate, ClusterId, DecodeError, Leaf, Member, NetworkChange, Offset};
 
 /// The maximum number of claims per section.

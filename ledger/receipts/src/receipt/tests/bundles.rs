@@ -2,13 +2,13 @@
 
 use super::*;
 use crate::audit;
-use crate::fixture::{ORDERS, ORDERS_0, anchored, commit, four_upgraded, marker, send_in_txn};
-use crate::global::{CutLimits, GlobalLedger};
 use crate::receipt::bundle::{FrameReader, FrameWriter, Section, TITLE};
 use crate::receipt::content_fixture::bundle;
-use crate::state_machine::{RefuseReason, TXN_OPEN_MAX_MS};
 use bytes::Bytes;
 use std::ops::RangeInclusive;
+use waybill_ledger::fixture::{ORDERS, ORDERS_0, anchored, commit, four_upgraded, marker, send_in_txn};
+use waybill_ledger::global::{CutLimits, GlobalLedger};
+use waybill_ledger::state_machine::{RefuseReason, TXN_OPEN_MAX_MS};
 use waybill_storage::archive::Archive;
 use waybill_types::claims::{Answer, Demand, Dispute, NotServed};
 use waybill_types::conditions::{Decide, Declaration, InstallContract, Ruling, Runtime};

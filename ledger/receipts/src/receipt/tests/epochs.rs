@@ -3,7 +3,7 @@
 //! Each step must be proved by the replicas before it, and no part of a step can be altered.
 
 use super::*;
-use crate::fixture::{handed_over, member, renewed_key};
+use waybill_ledger::fixture::{handed_over, member, renewed_key};
 use waybill_types::{Certificate, Checkpoint, Member, NodeId};
 
 /// Offset 16, sent after umbrella's replica gave way to a newcomer's.
@@ -98,7 +98,7 @@ fn a_step_cannot_be_left_out_repeated_moved_or_borrowed() {
     let mut another = receipt.clone();
     let (_, orders) = handed_over(genesis);
     let index = orders.leaf_of_epoch(2).unwrap().unwrap() - 1;
-    let crate::partition::SignedLeaf { leaf, signed } = orders.signed_leaf(index).unwrap().unwrap();
+    let waybill_ledger::partition::SignedLeaf { leaf, signed } = orders.signed_leaf(index).unwrap().unwrap();
     let (signature, branch) = signed.unwrap();
     let tree_size = receipt.partition_steps[0].note.checkpoint.tree_size;
     let path = orders.inclusion(index, tree_size).unwrap().unwrap();

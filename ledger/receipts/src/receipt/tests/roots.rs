@@ -3,9 +3,9 @@
 use super::bundles::told;
 use super::vectors::{Draft, Part, check, record};
 use super::*;
-use crate::fixture::{change, countersign, member, root, rooted, sign, sign_as_root};
-use crate::genesis::Agreement;
-use crate::witness::Countersignature;
+use waybill_ledger::fixture::{change, countersign, member, root, rooted, sign, sign_as_root};
+use waybill_ledger::genesis::Agreement;
+use waybill_ledger::witness::Countersignature;
 use waybill_types::entry::{Beginning, Founders, Retrieve, SystemChange};
 use waybill_types::network::Role;
 use waybill_types::request::PullRequest;

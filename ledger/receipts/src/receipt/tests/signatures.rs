@@ -5,11 +5,11 @@
 use super::bundles::told;
 use super::vectors::{Draft, Part, record};
 use super::*;
-use crate::fixture::{ORDERS_0, anchored, change, member, root, rooted, sign_as_root};
-use crate::genesis::Agreement;
-use crate::global::{CutLimits, GlobalLedger};
 use crate::receipt::bundle::{CONTENT_TITLE, FrameReader, FrameWriter, TITLE};
 use crate::receipt::content_fixture::{Stocked, batches, opening, sent};
+use waybill_ledger::fixture::{ORDERS_0, anchored, change, member, root, rooted, sign_as_root};
+use waybill_ledger::genesis::Agreement;
+use waybill_ledger::global::{CutLimits, GlobalLedger};
 use waybill_storage::archive::Archive;
 use waybill_types::card::{Card, SignedCard};
 use waybill_types::entry::{Erase, Receive, ReceiveAgain, Rewrite, Rewritten, SystemChange};
@@ -54,7 +54,7 @@ fn network(content: &str) -> (Chain, Chain) {
     let mut create = fixture::create_orders(&[1]);
     if let LedgerEntry::System(SystemChange::CreateTopic(create)) = &mut create {
         create.partitions.truncate(1);
-        create.settings.push((crate::state_machine::CONTENT.into(), content.into()));
+        create.settings.push((waybill_ledger::state_machine::CONTENT.into(), content.into()));
     }
     let mut system = Chain::system(&genesis());
     let outcomes = system.execute(
@@ -370,7 +370,7 @@ fn a_card_counts_only_with_its_own_roots_signature() {
     assert_eq!(outcome(2, card("globex", 2, "Globex Ltd", "globex")), Outcome::Recorded);
 
     let mut state = None;
-    crate::state_machine::SystemState::replay(&mut state, &system.leaves);
+    waybill_ledger::state_machine::SystemState::replay(&mut state, &system.leaves);
     let state = state.unwrap();
     assert_eq!(Codec::from_bytes(&state.to_bytes()), Ok(state));
 }

@@ -5,12 +5,12 @@
 
 use super::bundles::{eventful, told};
 use super::*;
-use crate::evidence::path::shared_path;
-use crate::fixture::{four_upgraded, handed_over, member, sign};
-use crate::partition::SignedLeaf;
 use crate::receipt::bundle::{Certified, Claim, Extract, FrameWriter, Head, Section};
 use std::path::Path;
 use strum::VariantArray;
+use waybill_ledger::evidence::path::shared_path;
+use waybill_ledger::fixture::{four_upgraded, handed_over, member, sign};
+use waybill_ledger::partition::SignedLeaf;
 use waybill_types::entry::Retrieve;
 use waybill_types::request::{PullRequest, Request};
 use waybill_types::{Certificate, Digest, Envelope, Leaf, LedgerEntry, Membership, NodeId, merkle};
@@ -107,7 +107,7 @@ impl Draft {
         }
         orders.certify(&[1, 2, 3]);
         let step = Part::new(&orders, &[orders.leaf_of_epoch(2).unwrap().unwrap()], orders.membership.clone());
-        let replicas = crate::epochs::decided(&step.leaves[0].1.leaf).unwrap().membership.clone();
+        let replicas = waybill_ledger::epochs::decided(&step.leaves[0].1.leaf).unwrap().membership.clone();
         let evidence = Part::new(&orders, &Vec::from_iter(first..first + 4), replicas);
         let created = Part::new(&system, &[1], system.membership.clone());
         Draft::of(genesis, 20, created, step, evidence)
@@ -210,7 +210,7 @@ pub(super) fn check(genesis: &Genesis, name: &str, file: &[u8]) {
 }
 
 pub(super) fn record(network: &str, name: &str, file: &[u8], save_genesis: impl FnOnce(&Path)) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat-tests/receipt/vectors").join(network);
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compat-tests/receipt/vectors").join(network);
     let path = folder.join(format!("{name}.receipt"));
     if std::env::var_os("WAYBILL_RECEIPT_RECORD").is_some() && !path.exists() {
         std::fs::create_dir_all(&folder).unwrap();

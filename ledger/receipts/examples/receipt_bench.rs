@@ -7,12 +7,12 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use waybill_ledger::genesis::Genesis;
-use waybill_ledger::receipt;
+use waybill_receipts::receipt;
 
 const DURATION: Duration = Duration::from_secs(3);
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let vectors = Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat-tests/receipt/vectors/test");
+    let vectors = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compat-tests/receipt/vectors/test");
     let (file, genesis) = match &std::env::args_os().skip(1).map(PathBuf::from).collect::<Vec<_>>()[..] {
         [] => (vectors.join("valid.million.v2.receipt"), vectors.join("genesis.json")),
         [file, genesis] => (file.clone(), genesis.clone()),

@@ -1,7 +1,7 @@
 //! This module makes a partition's own ledger a source of receipts, on the nodes that have a replica.
 
+use super::{ReadError, Reader, SignedLeaf};
 use crate::evidence::{Deliveries, LedgerSource, Level, SourceError};
-use crate::partition::{ReadError, Reader, SignedLeaf};
 use std::ops::RangeInclusive;
 use waybill_types::entry::Receive;
 use waybill_types::receive::{BatchesRoot, ReceivedBatch};

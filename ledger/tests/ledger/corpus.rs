@@ -1,13 +1,13 @@
 //! This test replays the fuzzing corpus as an ordinary test.
 
-#[path = "../../consensus/fuzz/replay.rs"]
+#[path = "../../../consensus/fuzz/replay.rs"]
 mod replay;
 
 use std::path::Path;
-use waybill_ledger::fuzzing;
 
 #[test]
 fn the_corpora_of_ledgers_and_receipts_hold_every_property() {
     let corpora = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../consensus/fuzz/corpus"));
-    fuzzing::TARGETS.iter().for_each(|target| replay::replay(target, corpora));
+    let targets = waybill_ledger::fuzzing::TARGETS.iter().chain(&waybill_receipts::fuzzing::TARGETS);
+    targets.for_each(|target| replay::replay(target, corpora));
 }
