@@ -330,7 +330,7 @@ pub fn one_by_one(from: Target, to: &str, topic: &str, timing: Timing) -> (Vec<T
     let producer: ThreadedProducer<Timed> =
         config.create_with_context(Timed::default()).expect("a producer's configuration");
     let partitions: Vec<_> = (0..from.partitions).collect();
-    let value: _ = incompressible(1_024);
+    let value = incompressible(1_024);
     let consumer = reader_with(to, topic, &partitions, &[("fetch.wait.max.ms", "500")]);
     let send = |&partition: &i32| {
         let sent = Instant::now();

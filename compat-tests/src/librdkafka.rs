@@ -58,7 +58,7 @@ impl ProducerContext for Deliveries {
             let new = Pace { acknowledged_count: 0, last: now, longest_gap: Duration::ZERO };
             let pace = pace.entry(message.partition()).or_insert(new);
             pace.longest_gap = pace.longest_gap.max(now - pace.last);
-            pace.acknowledged_count = pace.acknowledged_count + 1;
+            pace.acknowledged_count += 1;
             pace.last = now;
         }
     }

@@ -74,7 +74,7 @@ impl Fork {
             if (header.height, header.hash()) != (height, head) || height == 0 {
                 return false;
             }
-            height = height - 1;
+            height -= 1;
             head = header.previous;
         }
         height == earlier.height && if self.headers.is_empty() { earlier != later } else { head != earlier.head }

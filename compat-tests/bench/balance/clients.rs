@@ -123,7 +123,7 @@ impl Shared {
             };
             let expected = &mut next[message.partition() as usize];
             assert_eq!(message.offset(), *expected, "each record once");
-            *expected = *expected + 1;
+            *expected += 1;
             last = Instant::now();
             if message.key() != Some(&[organisation]) {
                 let time = message.payload().and_then(|value| value.first_chunk()).expect("a time in each record");

@@ -148,7 +148,7 @@ fn read_all(broker: &str, count: usize) -> BTreeMap<i32, Vec<Flight>> {
                 flights.push((bytes(message.key()), bytes(message.payload())));
                 at_end.remove(&message.partition());
                 last = Instant::now();
-                total = total + 1;
+                total += 1;
             }
             Some(Err(KafkaError::PartitionEOF(partition))) => {
                 at_end.insert(partition);

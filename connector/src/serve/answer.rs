@@ -392,8 +392,8 @@ impl Pull {
         for piece in fetched.payload.parts().iter().chain([&salt]) {
             let from = skip.min(piece.len());
             let to = piece.len().min(from + left);
-            skip = skip - from;
-            left = left - (to - from);
+            skip -= from;
+            left -= to - from;
             sent = outgoing.push(piece.slice(from..to), offset).await;
             if sent.is_err() {
                 break;

@@ -63,8 +63,8 @@ pub(crate) fn find(history: &History) -> Option<Shortfall> {
 impl Totals {
     fn of(history: &History) -> Self {
         let running = history.newest_first().scan((0.0, 0), |(sum, unknown), value| {
-            *sum = *sum + value.unwrap_or(0.0);
-            *unknown = *unknown + usize::from(value.is_none());
+            *sum += value.unwrap_or(0.0);
+            *unknown += usize::from(value.is_none());
             Some((*sum, *unknown))
         });
         Totals([(0.0, 0)].into_iter().chain(running).collect())

@@ -142,7 +142,7 @@ impl GlobalLedger {
         while let Some(file) = next.and_then(|it| it.send.file(it.base_offset)).filter(|_| looked_at < PIECES_AHEAD_MAX)
         {
             next_offset = next_offset.min(file);
-            looked_at = looked_at + 1;
+            looked_at += 1;
             next = walk.next_batch()?;
         }
         let next_offset = next_offset.min(sifted.next_offset);

@@ -137,11 +137,11 @@ impl Extension {
                 root = node_hash(sibling, &root);
                 // On the tree's right edge, levels without a sibling are skipped.
                 let skipped = if index == 0 { 0 } else { index.trailing_zeros() };
-                index = index >> skipped;
-                last = last >> skipped;
+                index >>= skipped;
+                last >>= skipped;
             }
-            index = index >> 1;
-            last = last >> 1;
+            index >>= 1;
+            last >>= 1;
         }
         root == old_root
     }

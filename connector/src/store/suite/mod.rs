@@ -67,7 +67,7 @@ async fn unlabelled(store: &dyn Store) -> u64 {
     let mut next = Some(Bytes::new());
     while let Some(from) = next {
         let census = store.census(from).await.unwrap();
-        count = count + census.unlabelled;
+        count += census.unlabelled;
         next = census.next;
     }
     count

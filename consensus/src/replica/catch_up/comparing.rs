@@ -55,7 +55,7 @@ pub(crate) async fn proves_other_block(peers: &Peers, node: NodeId, reader: &Rea
                 return false;
             }
             head = block.header.hash();
-            from = from + 1;
+            from += 1;
         }
         if from > to {
             break;

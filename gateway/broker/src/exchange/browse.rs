@@ -94,7 +94,7 @@ impl Window {
             }
             let size = served_bytes(&entry, &erasures);
             end = entry.last_offset() + 1;
-            bytes = bytes + size;
+            bytes += size;
             if !shows_records(&entry, size) {
                 continue;
             }
@@ -210,7 +210,7 @@ fn start_before(partition: &Partition, end: Offset) -> Result<Offset, Refusal> {
         }
         let taken = if shows_records(&entry, size) { wanted.min(first - entry.base_offset) } else { 0 };
         first = if taken > 0 { first - taken } else { entry.base_offset };
-        wanted = wanted - taken;
+        wanted -= taken;
     }
     Ok(first)
 }

@@ -183,7 +183,7 @@ impl Log {
             // Another request may have noted it meanwhile.
             if entry.base_offset >= index.end && from <= index.end && index.seen < SCHEMAS_MAX {
                 index.end = entry.last_offset() + 1;
-                index.seen = index.seen + 1;
+                index.seen += 1;
                 index.unread.extend(counts(&entry).then_some((entry.base_offset, entry)));
             }
         }

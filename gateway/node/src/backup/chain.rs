@@ -60,7 +60,7 @@ impl Copier<'_> {
             while last < certified && size_bytes < PIECE_BYTES {
                 let (end, stretch) = Stretch::blocks(reader, last, certified)?;
                 last = end;
-                size_bytes = size_bytes + stretch.size_bytes();
+                size_bytes += stretch.size_bytes();
                 stretches.push(stretch);
                 tokio::task::yield_now().await;
             }

@@ -124,7 +124,7 @@ mod tests {
     fn refusal(owner: &str, grants: &[&str], changed: &str) -> Option<String> {
         let [owner, globex, initech] = [owner, "globex", "initech"].map(|name| OrgId::new(name).unwrap());
         let mut grants: Vec<_> = grants.iter().copied().map(grant).collect();
-        let changed: _ = grant(changed);
+        let changed = grant(changed);
         grants.extend(changed.allow.then(|| changed.clone()));
         let (allowing, denying) = grants.iter().partition(|grant| grant.allow);
         let access = Access { owner: &owner, without_address: BTreeSet::from([&globex, &initech]), allowing, denying };

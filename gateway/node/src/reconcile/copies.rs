@@ -274,7 +274,7 @@ impl Work<'_> {
                     _ if !was_lost => {}
                     Some((last, batches)) if joins || last.end == batch.start => {
                         last.end = batch.end;
-                        *batches = *batches + 1;
+                        *batches += 1;
                     }
                     _ => lost.push((batch, 1)),
                 }

@@ -179,7 +179,7 @@ impl Work<'_> {
                         && pace.busy != Some(Kind::Fresh)
                         && lane.fresh().is_some_and(|fresh| fresh.end <= reader.high_watermark());
                     if is_eager && let Some(attempt) = lane.reserve(now) {
-                        pace.reserved = pace.reserved + 1;
+                        pace.reserved += 1;
                         pace.fresh_bytes = 0;
                         pace.fresh_at = now + PULL_EVERY;
                         running.push(Box::pin(self.look_at(replica, sender.clone(), attempt, now)));

@@ -235,7 +235,7 @@ impl Lane {
             match adjacent {
                 Some((_, run)) if run.open == open && (follows || is_full) => {
                     run.offsets.end = offsets.end;
-                    run.batches = run.batches + 1;
+                    run.batches += 1;
                 }
                 _ => {
                     last = Some(offsets.start);

@@ -146,7 +146,7 @@ fn losses_in(lane: &Lane, ledger: LedgerId, origin: Origin) -> Vec<Loss> {
         match losses.last_mut() {
             Some(last) if (last.offsets.end, last.lack) == (run.offsets.start, lack) => {
                 last.offsets.end = run.offsets.end;
-                last.batches = last.batches + run.batches;
+                last.batches += run.batches;
             }
             _ => losses.push(Loss { ledger, origin, offsets: run.offsets.clone(), batches: run.batches, lack }),
         }

@@ -77,7 +77,7 @@ async fn scrub(reconciler: &Reconciler, reads: bool) -> Result<(), StepError> {
         let mut next = Some(Bytes::new());
         while let Some(from) = next {
             let census = store.census(from).await?;
-            unlabelled = unlabelled + census.unlabelled;
+            unlabelled += census.unlabelled;
             next = census.next;
             pace.rest().await;
         }

@@ -108,7 +108,7 @@ impl Response {
             }
             while index < parts.len() && written >= parts[index].len() - skip {
                 written -= parts[index].len() - skip;
-                index = index + 1;
+                index += 1;
                 skip = 0;
             }
             skip += written;

@@ -298,7 +298,7 @@ impl RejoinClient {
 
     /// Calls the core or, if the system ledger is lost, everybody. Returns a line for each failure.
     pub async fn call_others(&self, successor: &NodeEntry, route: Route) -> String {
-        let calls_all: _ = self.must_recreate(successor);
+        let calls_all = self.must_recreate(successor);
         let roster: Roster = self.known().agreement.roster().clone();
         let parts = roster.parts().filter(|part| calls_all || roster.is_alone() || roster.is_core(&part.org.id));
         let mut calls = Vec::new();

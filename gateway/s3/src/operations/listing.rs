@@ -132,7 +132,7 @@ pub async fn parts(call: &Call, request: S3Request<ListPartsInput>) -> S3Result<
         with_checksums!(&part.attributes, listed)
     });
     let parts: Vec<_> = parts.collect();
-    let attributes: _ = &upload.description.attributes;
+    let attributes = &upload.description.attributes;
     Ok(ListPartsOutput {
         bucket: Some(bucket),
         key: Some(key),

@@ -40,14 +40,14 @@ impl Summary {
         let count = story.last_offset.abs_diff(story.offset) + 1;
         let (_, last, proved) = self.partitions.entry(story.partition).or_insert((story.offset, 0, 0));
         *last = story.last_offset;
-        *proved = *proved + count;
+        *proved += count;
         for event in &story.events {
             *self.levels.entry((event.level, event.org.clone())).or_default() += count;
         }
         *self.orderers.entry(story.who_ordered()).or_default() += count;
         for signed in &story.countersignatures {
             let (offsets, last_ms) = self.countersigned.entry(signed.org.clone()).or_default();
-            *offsets = *offsets + count;
+            *offsets += count;
             *last_ms = signed.time_ms().max(*last_ms);
         }
         if story.lacks_countersignature() {

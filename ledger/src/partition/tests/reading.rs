@@ -296,7 +296,7 @@ fn readers_see_no_gap_while_blocks_are_applied_and_flushed() {
         let readers = [scope.spawn(read), scope.spawn(read)];
         for body in blocks {
             let applied = replica.apply(body);
-            if applied.header.height % 3 == 0 {
+            if applied.header.height.is_multiple_of(3) {
                 replica.partition.certified(&certificate(applied.checkpoint.unwrap())).unwrap();
                 replica.flush();
             }

@@ -81,7 +81,7 @@ impl Group {
             while !rest.is_empty() {
                 let (piece, behind) = rest.split_at(rest.len().min(WRITE_BYTES - bytes));
                 slices.push(IoSlice::new(piece));
-                bytes = bytes + piece.len();
+                bytes += piece.len();
                 rest = behind;
                 if bytes < WRITE_BYTES && slices.len() < SLICES_MAX {
                     continue;

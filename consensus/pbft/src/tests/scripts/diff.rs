@@ -50,8 +50,8 @@ fn edits<'a>(before: &[&'a str], after: &[&'a str]) -> Vec<(char, &'a str)> {
         let same = left < before.len() && right < after.len() && before[left] == after[right];
         if same {
             edits.push((' ', before[left]));
-            left = left + 1;
-            right = right + 1;
+            left += 1;
+            right += 1;
         } else if right == after.len() || (left < before.len() && common[left + 1][right] >= common[left][right + 1]) {
             edits.push(('-', before[left]));
             left += 1;
