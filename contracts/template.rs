@@ -1,4 +1,4 @@
-//! A Waybill contract. `waybill.rs` lists all hooks and what they can see.
+//! This is a Waybill contract. `waybill.rs` lists all hooks and what they can see.
 
 mod waybill;
 

@@ -1,4 +1,4 @@
-//! Waybill's contract interface. Write any of these functions and name them in `waybill::export!`:
+//! This is Waybill's contract interface. Write any of these functions and name them in `waybill::export!`:
 //!
 //! ```text
 //! fn transform(record: &mut Record) -> Result<(), String>
@@ -72,22 +72,22 @@ pub type Principal = [u8; 32];
 pub struct Batch(());
 
 impl Batch {
-    /// The offset of its first record.
+    /// The offset of the batch's first record.
     pub fn offset(&self) -> i64 {
         number(2)
     }
 
-    /// The number of its records.
+    /// The number of records in the batch.
     pub fn record_count(&self) -> u64 {
         number(3) as u64
     }
 
-    /// Its size after compression.
+    /// The batch's size after compression.
     pub fn size_bytes(&self) -> u64 {
         number(4) as u64
     }
 
-    /// Its latest timestamp, which the producer chose.
+    /// The batch's latest timestamp, which the producer chose.
     pub fn max_timestamp_ms(&self) -> i64 {
         number(5)
     }
@@ -137,7 +137,7 @@ impl Decision {
 pub struct Delivery(());
 
 impl Delivery {
-    /// The offsets.
+    /// The first and the last offset that were received.
     pub fn offsets(&self) -> std::ops::RangeInclusive<i64> {
         number(2)..=number(7)
     }

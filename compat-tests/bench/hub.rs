@@ -1,4 +1,5 @@
-//! What a buyer and its suppliers pay in a network that hides its members, for `docs/reference/sizing.md`.
+//! This benchmark measures what a buyer and its suppliers pay in a network that hides its members, for
+//! `docs/reference/sizing.md`.
 //!
 //! Each organisation is a process. The buyer owns three topics for each supplier, and the supplier two. A record has
 //! gone each way. Thirty suppliers run: the twenty first, and the ten newest, which are the ones that are measured.

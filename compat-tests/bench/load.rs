@@ -1,4 +1,4 @@
-//! The load: producers and consumers of librdkafka, and the times they saw.
+//! This module generates the load with librdkafka's producers and consumers, and records the times that they see.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, TryRecvError};

@@ -1,4 +1,4 @@
-//! How fast `waybill dev` is on this machine, driven by librdkafka over loopback.
+//! This benchmark measures how fast `waybill dev` is on this machine, driven by librdkafka over loopback.
 //!
 //! `just bench` starts a network in a temporary directory and measures, one after the other: production as fast as
 //! acknowledgements (by all) come, over sizes of records and batches ([`scenarios`]); consumption at the sender, and at

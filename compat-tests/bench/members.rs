@@ -1,4 +1,4 @@
-//! What a member and the core pay in a large network, for `docs/reference/sizing.md`.
+//! This benchmark measures what a member and the core pay in a large network, for `docs/reference/sizing.md`.
 //!
 //! Each organisation is a process, set up with `init`, `invite`, `join` and `approve`. The core has four, of which the
 //! first is the hub. The members have no address. Each reads a topic of the hub's, and owns one that the hub reads. The

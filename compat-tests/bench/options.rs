@@ -1,4 +1,4 @@
-//! The command line.
+//! This module parses the command line.
 
 use std::fmt::Display;
 use std::num::NonZeroUsize;

@@ -1,4 +1,4 @@
-//! The results: a table for people, JSON for programs.
+//! This module prints the results, as a table for people and as JSON for programs.
 
 use std::fmt;
 use std::time::{Duration, Instant};

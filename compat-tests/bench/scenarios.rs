@@ -1,4 +1,4 @@
-//! What is measured: the table of production, and what is read of it afterwards.
+//! This module lists what is measured: the scenarios of production, and what is read of their records afterwards.
 
 /// How a producer works that sends as fast as it is answered.
 pub struct Production {

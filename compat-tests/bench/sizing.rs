@@ -1,4 +1,5 @@
-//! What partitions and data cost each kind of node in disk, memory and traffic, for `docs/reference/sizing.md`.
+//! This benchmark measures what partitions and data cost each kind of node in disk, memory and traffic, for
+//! `docs/reference/sizing.md`.
 
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,5 @@
-//! A topic that keeps 200 MB takes many times as much, while consumers of both traders read it and nodes are killed.
+//! This soak test writes many times 200 MB to a topic that keeps only that much, while consumers of both traders read
+//! it and nodes are killed.
 //!
 //! It fails if a consumer misses a record or gets one twice, if the topic ends up with other records than it is to
 //! keep, or if a node's directory grows beyond its bound.

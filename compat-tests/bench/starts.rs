@@ -1,4 +1,4 @@
-//! How long a node takes to start again, and how much memory it has then, by what it has kept.
+//! This benchmark measures how long a node takes to start again, and how much memory it has then, by what it has kept.
 
 use std::fmt;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! How long a load warms up, and how long it is measured.
+//! This module decides how long a load warms up, and how long it is measured.
 
 use std::time::{Duration, Instant};
 

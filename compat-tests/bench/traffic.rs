@@ -1,4 +1,4 @@
-//! What nodes send to each other, as the kernel counts it. Needs `ss`, of Debian's `iproute2`.
+//! This module measures what nodes send to each other, as the kernel counts it. Needs `ss`, of Debian's `iproute2`.
 
 use std::collections::BTreeMap;
 use std::process::Command;

@@ -1,8 +1,8 @@
 //! This crate runs real Kafka clients against real Waybill processes.
 //!
 //! This library is shared by the stories under `tests/` and the benchmark. It builds and starts the `waybill` binary,
-//! and drives it with unmodified clients. It depends on no Waybill crate, so tests can use only what a user can: ports,
-//! files, exit codes and messages.
+//! and drives it with unmodified clients. It depends on no crate of the product, so tests can use only what a user can:
+//! ports, files, exit codes and messages.
 //!
 //! Everything here panics when the system under test misbehaves. The panic fails the test, and its message says what
 //! was expected and what happened. There are no fixed sleeps: every wait is for a condition, with a time limit.
@@ -19,6 +19,7 @@
 //!   ([`detour`]).
 //! - [`firewall`] puts one of these machines behind nftables and squid.
 //! - [`disk`] copies and searches nodes' files, and mounts a small disk, which can be made full or read-only.
+//! - [`clock`] gives one process a wrong clock.
 //! - [`share`] mounts such a disk a second time, directly or through sshfs.
 //! - [`command`] runs any command to completion; [`wait`] waits for conditions; [`turn`] limits the busy stories.
 //! - [`kcat`] runs kcat; [`librdkafka`] has shared helpers for librdkafka's Rust client.
@@ -31,14 +32,15 @@
 //! - [`wire`] sends single requests with the raw Kafka client of [`waybill_test_wire`]; [`login`] does SASL with it.
 //! - [`schemas`] runs Apicurio, and Confluent's serialisers and deserialisers.
 //! - [`browser`] clicks through the web page in Chromium.
-//! - [`events`] reads event streams, and receives webhooks.
+//! - [`events`] reads event streams, and receives webhooks; [`alerts`] reads an organisation's alerts.
+//! - [`s3`] creates access keys for the S3 endpoint, and runs S3 clients.
 //! - [`fixture`] holds data stored by an earlier version, and what its users saw; a [`switchboard`] connects its nodes.
 //! - [`http`] and [`process`] look at a running node from outside, and so does a real [`prometheus`]; [`audit_log`]
 //!   reads its log of users.
 //!
 //! # Deliberately absent
-//! Mocks, the installation of system packages, and any way to skip: a test that needs a tool is marked `#[ignore]` with
-//! that need, and fails without it.
+//! There are no mocks, no system package is installed, and no test can skip itself. A test that needs a tool is marked
+//! `#[ignore]` with that need, and fails without it.
 
 pub mod alerts;
 pub mod apt;

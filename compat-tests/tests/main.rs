@@ -1,4 +1,4 @@
-//! The end-to-end tests, called stories, which run real nodes and real clients.
+//! The end-to-end tests, called stories, run real nodes and real clients.
 //!
 //! They are all in one binary, since each binary links librdkafka and builds `waybill`. A story that needs more than
 //! Rust and a C compiler, or that takes long, is ignored with the reason. `-- --ignored` runs those stories.

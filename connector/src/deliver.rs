@@ -1,14 +1,16 @@
-//! Turns a permit into bytes, from our own outbox, the inbox, or a pull from the sender's connector.
+//! This module turns a read permit into a batch's bytes.
+//!
+//! The bytes come from our own outbox, from the inbox, or from a pull at the sender's connector.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `flights` | one fetch for all who want a batch |
+//! | `flights` | one shared fetch for all callers that want the same batch |
 //! | `landing` | handing a pulled payload to its waiters, storing it, and signing for it |
 //! | `obtain` | getting batches before a consumer asks |
 //! | `divert` | pulling from another node of the sender when the holder is slow or down |
 //! | `restore` | getting our own payloads from our other nodes, or from their receivers |
-//! | `received` | getting what we have signed for from our other nodes |
-//! | `own_copies` | reading what our own nodes have, without asking a partner |
+//! | `received` | getting batches that we have signed for from our other nodes |
+//! | `own_copies` | reading our own nodes' copies, without asking a partner |
 //! | `unseal`, `keys` | opening sealed batches, and fetching their keys |
 //! | `lost_keys` | whether a lost key means that its batch is lost |
 

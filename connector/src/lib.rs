@@ -42,19 +42,20 @@
 //! | `deliver` | turning a permit into bytes, on demand or in advance |
 //! | [`backup`] | payloads and keys for a backup, encryption to the root, and where a backup is kept |
 //! | `intake` | storing our clients' batches and our rewrites, here and on our other nodes |
-//! | `serve` | the HTTPS server, which runs on its own port, on the node's port, and on connections that it dials back |
+//! | `serve` | the HTTPS server, on its own port, on the node's port, and on connections that it dials back |
 //! | `connector` | the assembled [`Connector`] that a gateway uses |
 //! | `separate` | [`SeparateConnector`], for a gateway whose connector is another process |
 //!
 //! # Tasks
-//! All tasks run within [`NetworkContext::tasks`]. A shutdown ends the groups in the order of this table.
+//! All tasks run within [`NetworkContext::tasks`]. A shutdown ends the groups in the order of this table. A job's panic
+//! affects nothing else. Open pulls and the mover of segments are restarted after a panic.
 //!
-//! | group | long-running tasks | jobs, whose panic affects nothing else | at shutdown |
+//! | group | long-running tasks | jobs | at shutdown |
 //! |---|---|---|---|
 //! | serving | the listener | connections, responses | drained for 5 s |
-//! | pulling | the acceptor of dialled-back connections | pulls, open pulls (restarted after a panic), handovers, key fetches, reading ahead | cancelled |
-//! | evidence | the reporter, the signer of receipts | | queued events are reported, and owed receipts are noted on disk |
-//! | stores | the mover of segments (restarted after a panic), copies to a bucket, commits to a database | connections, writes | accepted writes are completed |
+//! | pulling | the acceptor of dial-backs | pulls, open pulls, handovers, key fetches, reading ahead | cancelled |
+//! | evidence | the reporter, the signer of receipts | | queued events are reported, owed receipts noted on disk |
+//! | stores | the mover of segments, bucket copies, database commits | connections, writes | accepted writes finish |
 //!
 //! # Deliberately absent
 //! This crate knows nothing of Kafka's protocol or record format, so a batch is opaque here. It takes no part in

@@ -1,16 +1,24 @@
 //! This module defines the HTTP protocol between connectors: its paths, error codes and multi-get frames.
 //!
-//! | request | response |
-//! |---|---|
-//! | `GET /v1/ledgers/{topic-hex}/{partition}/batches/{offset}` | `batch`, `salt[32]`; RFC 9110 ranges cover both together, with the commitment as `ETag` |
-//! | `POST /v1/ledgers/{topic-hex}/{partition}/batches` with first offsets, `i64` big-endian each, ascending | for each batch `offset i64`, `length u32`, `batch`, `salt[32]` |
-//! | `POST /v2/open-pulls` with signed requests for the offsets to come | their batches, as they are sequenced: see [`open`] |
-//! | `POST /v1/ledgers/{topic-hex}/{partition}/keys` with offsets and commitments of sealed batches | their data keys, wrapped for the caller |
-//! | `POST /v2/outbox` with, for each batch, `commitment[32]`, `length u32`, `label[41]`, `acks u8`, `sealed u8`, `key[32]`, `batch`, `salt[32]` | one status byte for each batch, once it is durable and copied: 0 for success, or the reason for its failure |
-//! | `POST /v2/copies`, with the same body as `/v2/outbox` | one status byte for each batch, once it is durable |
-//! | `POST /v1/outbox/keys` with commitments and their data keys | nothing, once all of them are durable |
-//! | `POST /v1/outbox` with, for each batch, `commitment[32]`, `length u32`, `batch`, `salt[32]` | nothing, once all of them are durable |
-//! | `POST /v1/ledgers/{topic-hex}/{partition}/sends` with the entries for handed-over batches, encoded as on the ledger | the outcome of each entry, once they are sequenced |
+//! The requests and their responses are:
+//! - `GET /v1/ledgers/{topic-hex}/{partition}/batches/{offset}` returns `batch`, `salt[32]`. RFC 9110 ranges cover both
+//!   together, with the commitment as `ETag`.
+//! - `POST /v1/ledgers/{topic-hex}/{partition}/batches` takes ascending first offsets, each a big-endian `i64`. It
+//!   returns `offset i64`, `length u32`, `batch`, `salt[32]` for each batch.
+//! - `POST /v2/open-pulls` takes signed requests for the offsets to come, and returns their batches as they are
+//!   sequenced: see [`open`].
+//! - `POST /v1/ledgers/{topic-hex}/{partition}/keys` takes offsets and commitments of sealed batches, and returns their
+//!   data keys, wrapped for the caller.
+//! - `POST /v2/outbox` takes `commitment[32]`, `length u32`, `label[41]`, `acks u8`, `sealed u8`, `key[32]`, `batch`,
+//!   `salt[32]` for each batch. It returns one status byte for each batch, once that is durable and copied: 0 for
+//!   success, or the reason for its failure.
+//! - `POST /v2/copies` takes the same body as `/v2/outbox`, and returns one status byte for each batch, once that is
+//!   durable.
+//! - `POST /v1/outbox/keys` takes commitments and their data keys. Its empty response follows once all are durable.
+//! - `POST /v1/outbox` takes `commitment[32]`, `length u32`, `batch`, `salt[32]` for each batch. Its empty response
+//!   follows once all are durable.
+//! - `POST /v1/ledgers/{topic-hex}/{partition}/sends` takes the entries for handed-over batches, encoded as on the
+//!   ledger. It returns the outcome of each entry, once they are sequenced.
 //!
 //! The first two requests carry the header [`PULL_HEADER`](crate::request::PULL_HEADER). A batch is named by the offset
 //! of its first record. A multi-get that cannot continue ends after a whole batch, and a new request from there gets

@@ -1,4 +1,4 @@
-//! The node's clock, which never goes back.
+//! This module is the node's clock, which never goes back.
 //!
 //! It reads the wall clock at startup, and then follows the monotonic clock.
 

@@ -1,7 +1,7 @@
-//! Runs consensus: the shell around the PBFT core, the links between nodes, Raft groups, and the anchor.
+//! This crate runs a node's consensus: its replicas, its members of the Raft groups, and the anchor.
 //!
-//! The protocol itself is in `waybill-pbft`, and `waybill-ledger` executes what it sequences. This crate has the tasks,
-//! sockets and journal access that connect the two.
+//! The protocol itself is in `waybill-pbft`, and `waybill-ledger` executes the blocks that it sequences. This crate has
+//! the tasks and the journal access that connect the two.
 //!
 //! # Terms
 //! | term | meaning |
@@ -23,16 +23,16 @@
 //!
 //! # Invariants
 //! - **Each partition's state is owned by its task** ([`replica`]). Other code goes through a `Reader` and a handle.
-//! - **Write or sync before sending, and sync before executing.** The core says which, and the task performs its
-//!   outputs in order.
+//! - **Write or sync before sending, and sync before executing.** The core says which is needed, and the task performs
+//!   the core's outputs in order.
 //! - **Sending never blocks.** A peer that does not read loses its connection, and catches up from a status exchange
-//!   when it reconnects ([`waybill_links`]). So a slow organisation cannot hold up the others.
-//! - **No task ends unnoticed.** A panic in a replica halts that replica, and one in a call fails that call. A Raft
-//!   group that stops ends the process. The node's other tasks start again.
-//! - **Payloads never use these links.** Connectors have their own.
+//!   when it reconnects ([`waybill_links`]). A slow organisation therefore cannot hold up the others.
+//! - **No task ends unnoticed.** A panic in a replica halts that replica, and a panic in a call fails that call. If a
+//!   Raft group stops, the process ends. The node's other tasks are restarted.
+//! - **Payloads never use the links between nodes.** Connectors have their own connections.
 //!
 //! # Layout
-//! Each module uses only those below it.
+//! Each module uses only the modules below it.
 //!
 //! | module | holds |
 //! |---|---|
@@ -43,7 +43,8 @@
 //! | [`clock`] | the node's time |
 //!
 //! # Deliberately absent
-//! Kafka's protocol (in the gateway), payloads (in the connector) and permissions (in the ledger's state machines).
+//! The links between nodes are in `waybill-links`, and Raft is in `waybill-raft`. Kafka's protocol is in the gateway's
+//! crates, payloads are in the connector, and permissions are in the ledger's state machines.
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

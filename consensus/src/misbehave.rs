@@ -1,4 +1,4 @@
-//! Byzantine behaviour that tests can switch on, to check that other nodes contain and report it.
+//! This module holds byzantine behaviour that tests can switch on, to check that other nodes contain and report it.
 //!
 //! This module is never part of a release build.
 

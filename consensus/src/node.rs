@@ -1,8 +1,8 @@
-//! The consensus layer of one node. It recovers its state from the journal, starts and stops replicas as topics come
-//! and go, and routes messages to them.
+//! This module is the consensus layer of one node. It recovers its state from the journal, starts and stops replicas as
+//! topics come and go, and routes messages to them.
 //!
 //! # Layout
-//! Each job has a type with private fields, which holds only the others that it needs. [`Node`] has one of each.
+//! Each job has a type with private fields, which holds only the other parts that it needs. [`Node`] has one of each.
 //!
 //! | module | job |
 //! |---|---|

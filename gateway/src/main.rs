@@ -1,4 +1,4 @@
-//! The entry point of the `waybill` binary, which tunes the allocator and then runs the command line.
+//! This is the entry point of the `waybill` binary, which tunes the allocator and then runs the command line.
 
 use std::process::ExitCode;
 

@@ -1,5 +1,5 @@
-//! Waybill's ledgers. They execute what PBFT has sequenced, and turn it into offsets, permissions, evidence and
-//! receipts that verify offline.
+//! This crate implements Waybill's ledgers. They execute what PBFT has sequenced, and turn it into offsets, permissions
+//! and evidence.
 //!
 //! Ledgers are passive: callers apply blocks and commands to them, and they never contact other nodes. Nothing here is
 //! async, or starts a thread.
@@ -9,7 +9,7 @@
 //! |---|---|
 //! | local ledger | the chain of one partition, or the system ledger; each is sequenced by its own PBFT cluster |
 //! | system ledger | the local ledger that defines organisations, nodes, topics and grants |
-//! | global ledger | every node's copy of the certified blocks of all local ledgers, replicated with Raft |
+//! | global ledger | a node's copy of the certified blocks of local ledgers; the core's nodes replicate it with Raft |
 //! | organisation ledger | one organisation's private state, replicated with Raft among its own nodes |
 //! | leaf | one entry and its outcome, in a ledger's Merkle tree |
 //! | certificate | a checkpoint of a ledger, signed by a quorum of its replicas |
@@ -24,23 +24,23 @@
 //!   chain, so every replica gets the same block, outcomes and state root. They use the block's time, never the
 //!   machine's clock.
 //! - **A state machine reads only its own chain.** Configuration reaches it as a sequenced entry.
-//! - **Payloads need a [`ReadPermit`](state_machine::ReadPermit).** None is handed out without one, and only the
-//!   permission checks, such as [`authorise`](state_machine::authorise), can create one.
+//! - **Payloads need a [`ReadPermit`](state_machine::ReadPermit).** No payload is handed out without a permit, and only
+//!   the permission checks, such as [`authorise`](state_machine::authorise), can create one.
 //!
 //! # Layout
 //! | module | holds |
 //! |---|---|
-//! | [`genesis`] | the network's initial members, and the digest that identifies it |
-//! | [`roster`] | the network's current members, and who must sign a change |
+//! | [`genesis`] | the network's founders, and the digest that identifies the network |
+//! | [`roster`] | the network's current organisations and nodes, and who must sign a change |
 //! | [`full_name`] | a topic's name with its owner in front |
 //! | [`keyring`] | every key that an organisation's root has certified |
 //! | [`signatures`] | signing, and the signatures that this process knows to be valid |
 //! | [`placement`] | which nodes sequence a ledger |
-//! | [`keys`] | every key in the archive |
+//! | [`keys`] | the key of every row in the archive |
 //! | [`batch_entry`] | one batch or marker on a ledger |
 //! | [`manifest`] | the record that commits a file |
 //! | [`evidence`] | what a leaf says about a batch, and its proof |
-//! | [`partition`] | applies one ledger's bodies in order; reads its entries, leaves and blocks |
+//! | [`partition`] | the execution of one ledger's bodies in order, and the reading of its entries, leaves and blocks |
 //! | [`state_machine`] | the deterministic rules: `exchange` for topics, `system` for the network itself |
 //! | [`epochs`] | which replicas sequence a ledger, from which height |
 //! | [`pages`] | the one way to walk a partition's batches |
@@ -49,14 +49,15 @@
 //! | [`global`] | the union of all ledgers: certified blocks, verified before they are applied |
 //! | [`organisation`] | one organisation's private state: groups, offsets, producer ids, users |
 //! | [`findings`] | failed checks and unusual behaviour, on their way to becoming alerts |
-//! | [`scrutiny`] | what a node checks in certified blocks, so as not to trust their sequencer |
+//! | [`scrutiny`] | the checks of certified blocks that save a node from trusting their replicas |
 //! | [`witness`] | countersignatures, and a witness's memory of them |
 //! | [`fork`] | proof that two histories were signed |
-//! | [`rebuild`] | saves what a damaged archive still has, and takes a ledger back to an earlier block |
+//! | [`rebuild`] | the salvage of a damaged archive, and the return of a ledger to an earlier block |
 //!
 //! # Deliberately absent
-//! The journal and the archive (`waybill-storage`), private keys and invitations (`waybill-identity`), consensus
-//! (`waybill-consensus`), payload bytes (`waybill-connector`), Kafka's protocol (`waybill-protocol`).
+//! Other crates have receipts, audits and statements (`waybill-receipts`), the journal and the archive
+//! (`waybill-storage`), private keys and invitations (`waybill-identity`), consensus (`waybill-consensus`), payload
+//! bytes (`waybill-connector`) and Kafka's protocol (`waybill-protocol`).
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

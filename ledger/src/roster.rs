@@ -7,7 +7,8 @@
 //! |---|---|
 //! | an organisation joins | its own root, and more than [`Founding::approval_percent`] of the core |
 //! | it changes its nodes, keys or addresses | its own root, with the key that the network knows so far |
-//! | it gains nodes | for a member, its own root. In the core, the same as for joining, because each node has a vote in the global ledger's Raft group |
+//! | a member gains nodes | its own root |
+//! | it gains nodes in the core | the same as for joining, because each node votes in the global ledger's Raft group |
 //! | it enters or leaves the core | the same as for joining |
 //! | a member becomes a voter, or the reverse | its own root |
 //! | it leaves | more than that same share of the core; if it is in the core, its own signature counts like any other |

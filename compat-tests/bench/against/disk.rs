@@ -1,5 +1,5 @@
-//! What a small batch takes on the disk of a witness, which has the ledgers and no payload. The partner's evidence is
-//! included.
+//! This module measures what a small batch takes on the disk of a witness, which has the ledgers and no payload. The
+//! partner's evidence is included.
 //!
 //! - *Kept* is the growth of the directory `archive`, from before the first batch until after a clean stop.
 //! - *Journal* is what the node appends to its journals meanwhile, by `waybill_journal_bytes_total`. It is not kept:

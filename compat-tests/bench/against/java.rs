@@ -1,4 +1,4 @@
-//! Kafka's Java programs: installed by Maven, and run as Kafka's own scripts run them.
+//! This module installs Kafka's Java programs with Maven, and runs them as Kafka's own scripts do.
 
 use std::process::Command;
 use std::sync::OnceLock;

@@ -1,5 +1,5 @@
-//! Apache Kafka as a system to compare: KRaft on loopback, each broker a controller too, and every partition on all
-//! brokers.
+//! This module runs Apache Kafka for the comparison, with KRaft on loopback. Each broker is a controller too, and every
+//! partition is on all brokers.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The turns of one system at one workload.
+//! This module measures the turns of one system at one workload.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;

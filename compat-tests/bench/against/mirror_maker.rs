@@ -1,5 +1,5 @@
-//! What users would pick instead: one Apache Kafka at acme, one at globex, and MirrorMaker 2 beside the latter, as its
-//! manual advises.
+//! This module runs what users would pick instead of Waybill: one Apache Kafka at acme, one at globex, and MirrorMaker
+//! 2 beside the latter, as its manual advises.
 
 use std::fs;
 use std::time::Duration;

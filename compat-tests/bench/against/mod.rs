@@ -1,4 +1,5 @@
-//! Waybill beside Apache Kafka, its own [`floor`] or another build of itself: ratios of one run.
+//! This benchmark compares Waybill with Apache Kafka, its own [`floor`] or another build of itself, as ratios within
+//! one run.
 //!
 //! Each [`setup`] has a system beside it for each `--against`. They take turns at each of the [`workloads`] (A B A B),
 //! `--rounds` times (3) for `--seconds` (20), each time after warming up until the throughput is level. A turn ends

@@ -1,5 +1,5 @@
-//! The ratios as a picture: a panel for each setup, a dot for each median, and a line from the least to the greatest.
-//! Ratios are relative to the first `--against`. Any others are drawn as rings.
+//! This module plots the ratios, with a panel for each setup, a dot for each median, and a line from the least to the
+//! greatest. Ratios are relative to the first `--against`. Any others are drawn as rings.
 
 use std::error::Error;
 

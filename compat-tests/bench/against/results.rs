@@ -1,4 +1,5 @@
-//! The figures of all turns and their ratios: tables for people, and a file that a later run adds to.
+//! This module reports the figures of all turns and their ratios, as tables for people and in a file that a later run
+//! adds to.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

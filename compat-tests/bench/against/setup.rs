@@ -1,4 +1,5 @@
-//! The ways to run Waybill that are compared, each with the Kafka cluster that survives the same crashes.
+//! This module lists the ways to run Waybill that are compared, each with the Kafka cluster that survives the same
+//! crashes.
 
 use std::str::FromStr;
 

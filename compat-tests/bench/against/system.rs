@@ -1,4 +1,4 @@
-//! What the comparison needs of Waybill and of Kafka alike.
+//! This module defines what the comparison needs of Waybill and of Kafka alike.
 
 use std::path::Path;
 use std::time::Duration;

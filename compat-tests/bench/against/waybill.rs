@@ -1,4 +1,4 @@
-//! Waybill as a system to compare: one process for each node, with the default settings.
+//! This module runs Waybill for the comparison, with one process for each node and the default settings.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! What the systems are compared in. Every producer asks for `acks=all`, and records have 1 KiB unless a name says
-//! otherwise.
+//! This module defines the workloads in which the systems are compared. Every producer asks for `acks=all`, and records
+//! have 1 KiB unless a name says otherwise.
 
 use super::setup::Setup;
 use crate::options::Options;

@@ -1,4 +1,5 @@
-//! The load. Each organisation has a sender for each partition, and one consumer of the whole topic.
+//! This module generates the load. Each organisation has a sender for each partition, and one consumer of the whole
+//! topic.
 //!
 //! Senders keep their pace whether or not they are answered. One that waited would count a stall of any length as one
 //! slow record, which a percentile can miss.

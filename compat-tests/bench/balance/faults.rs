@@ -1,4 +1,4 @@
-//! Faults that hit one node and leave alone the others on the same machine.
+//! This module injects faults that hit one node and leave alone the others on the same machine.
 
 use std::fs;
 use std::io::{self, Read, Write};

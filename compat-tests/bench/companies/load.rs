@@ -1,4 +1,5 @@
-//! A producer that sends single records to many topics in turn, and a consumer that reads their copies at the partner.
+//! This module runs a producer that sends single records to many topics in turn, and a consumer that reads their copies
+//! at the partner.
 
 use std::time::{Duration, Instant};
 

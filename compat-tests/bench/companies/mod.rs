@@ -1,4 +1,4 @@
-//! `--companies`: what a record costs when many topics each get one now and then, as between companies.
+//! `--companies` measures what a record costs when many topics each get one now and then, as between companies.
 //!
 //! Acme sends records of 1 KiB to its topics in turn, and one consumer at globex reads them all. Figures are for each
 //! record, and include what the processes use while they wait for the next.

@@ -1,5 +1,5 @@
-//! Whether the ledgers of a topic with retention stop growing: with `evidence.retention`, and with only
-//! `ledger.retention`.
+//! This module checks whether the ledgers of a topic with retention stop growing: with `evidence.retention`, and with
+//! only `ledger.retention`.
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! What processes and the disk do for each record.
+//! This module measures what processes and the disk do for each record.
 
 use std::os::unix::fs::MetadataExt;
 use std::{fmt, fs};

@@ -1,4 +1,4 @@
-//! Acme and its readers, as `init` and `join` make them.
+//! This module sets up acme and its readers with `init` and `join`.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The loads on two Kafkas with a MirrorMaker that is tuned for the distance.
+//! This module runs the loads on two Kafkas with a MirrorMaker that is tuned for the distance.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Organisations that are far apart: `--distance 80` puts a round trip of 80 ms between any two of four.
+//! This benchmark measures organisations that are far apart: `--distance 80` puts a round trip of 80 ms between any two
+//! of four.
 //!
 //! Each node has a network namespace of its own, and packets between them are delayed, so TCP's windows count. Clients
 //! are next to their own organisation's node. Acme owns every topic and produces, and globex reads. For comparison

@@ -1,4 +1,4 @@
-//! The figures of a run at a distance, and the ratios between them.
+//! This module reports the figures of a run at a distance, and the ratios between them.
 
 use std::fmt;
 use std::time::Duration;

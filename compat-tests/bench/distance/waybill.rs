@@ -1,4 +1,4 @@
-//! Four organisations on machines of their own, and the loads on acme's topics.
+//! This module runs four organisations on machines of their own, and the loads on acme's topics.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! S3's listings of a private topic with many empty files.
+//! This module measures S3's listings of a private topic with many empty files.
 
 use std::fs::{self, File};
 use std::time::Instant;

@@ -1,5 +1,5 @@
-//! `--files`: from a folder at acme to a folder at globex, beside `sftp` and `rclone` over the same link; and what a
-//! node needs for a large file and for many.
+//! `--files` measures transfers from a folder at acme to a folder at globex, beside `sftp` and `rclone` over the same
+//! link. It also measures what a node needs for a large file and for many files.
 //!
 //! | `--only` | measures |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! OpenSSH's server on globex's machine, and its clients on acme's, all with their defaults.
+//! This module runs OpenSSH's server on globex's machine, and its clients on acme's, all with their defaults.
 
 use std::fs;
 use std::net::TcpStream;

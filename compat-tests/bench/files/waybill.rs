@@ -1,4 +1,4 @@
-//! Four organisations, with a source at acme and a sink at globex for each ordering.
+//! This module runs four organisations, with a source at acme and a sink at globex for each ordering.
 
 use std::fs;
 use std::path::{Path, PathBuf};

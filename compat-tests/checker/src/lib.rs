@@ -12,6 +12,7 @@
 //! | [`verdict`] | the checks at the end of a run |
 //! | [`folders`] | the rules for sources and sinks, which have rounds of their own |
 //! | [`office_hours`] | a history for the detector, which a story and a scenario import |
+//! | `random` | random numbers from a seed |
 
 pub mod files;
 pub mod finding;

@@ -1,4 +1,5 @@
-//! Real servers for the tests of stores and for the stories. Each listens on 127.0.0.1, and stops when it is dropped.
+//! This crate runs real servers for the tests of stores and for the stories. Each listens on 127.0.0.1, and stops when
+//! it is dropped.
 //!
 //! All calls block, and panic if the server does not do what it is told.
 

@@ -1,4 +1,4 @@
-//! Ports for servers that must know theirs before they start, or that stop and come back.
+//! This module chooses ports for servers that must know theirs before they start, or that stop and come back.
 //!
 //! The system may give a closed port to another test, and then two servers compete for it.
 

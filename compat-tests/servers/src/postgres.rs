@@ -1,4 +1,5 @@
-//! A PostgreSQL server, and PgBouncer in front of one. Both refuse to run as root: then they run as `nobody`.
+//! This module runs a PostgreSQL server, and PgBouncer in front of one. Both refuse to run as root: then they run as
+//! `nobody`.
 
 use crate::free_port;
 use parking_lot::Mutex;

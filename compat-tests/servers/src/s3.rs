@@ -1,4 +1,5 @@
-//! An S3 server backed by a directory. It checks signatures, and can stop and restart at the same address.
+//! This module runs an S3 server backed by a directory. It checks signatures, and can stop and restart at the same
+//! address.
 //!
 //! Like some servers that speak S3, it has neither conditional writes nor the request that deletes many objects.
 

@@ -1,4 +1,4 @@
-//! One blocking connection to a broker, with a time limit on every wait.
+//! A `Client` is one blocking connection to a broker, with a time limit on every wait.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind, Read, Write};

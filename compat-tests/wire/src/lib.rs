@@ -1,4 +1,4 @@
-//! The raw Kafka client of Waybill's tests.
+//! This crate is the raw Kafka client of Waybill's tests.
 //!
 //! A test chooses each request and its version, sees the whole response, and can send bytes that no real client would.
 //! The gateway's API tests, the stories and the simulator all use this crate. It depends on no crate of the product.

@@ -1,4 +1,4 @@
-//! A latency histogram that can be merged across nodes. Its buckets are less than 1.6% wide.
+//! This module provides a latency histogram that can be merged across nodes. Its buckets are less than 1.6% wide.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The main loop of every fuzz target. The targets themselves are in each crate's `fuzzing` module.
+//! This crate holds the main loop of every fuzz target. The targets themselves are in each crate's `fuzzing` module.
 
 #[path = "../replay.rs"]
 pub mod replay;

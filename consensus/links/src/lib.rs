@@ -1,4 +1,4 @@
-//! The links between nodes, which carry votes and calls.
+//! This crate provides the links between nodes, which carry votes and calls.
 //!
 //! They use TCP, TLS 1.3 with certificates on both sides, and length-delimited frames. Each node dials every other
 //! node. It sends on the connections that it dialled, and reads from those that it accepted. All partitions share one
@@ -21,12 +21,22 @@
 //! | resource | limit |
 //! |---|---|
 //! | data queued for it or being written to it | [`Limits::queue_bytes`]; beyond that, its link is reset |
-//! | its messages and calls queued in this node | [`Limits::inbound_bytes`] across all partitions; beyond that, we stop reading its link |
+//! | its messages and calls queued here | [`Limits::inbound_bytes`] for all partitions; then its link is not read |
 //! | a partly received frame | [`Limits::frame_bytes`], on its one link, allocated as the data arrives |
 //! | answers in progress | [`Limits::calls_per_peer`], each smaller than a frame |
-//! | delay of another peer's message during its flood | one of its messages (`replica::inbox`) |
+//! | delay of another peer's message during its flood | one of its messages (`replica::inbox` in `waybill-consensus`) |
 //!
 //! The [`Port`] bounds what unauthenticated connections cost.
+//!
+//! # Layout
+//! | module | holds |
+//! |---|---|
+//! | `follow`, `dialler` | one outgoing link for each node in the directory; keeping one such link up |
+//! | `outbound`, `inbound` | a link's bounded queue and its writer; accepting links, and reading their frames |
+//! | `room` | the bound on one peer's data that is queued in this node |
+//! | `frame`, `protocol` | the frames that a link carries; its version, and the services that nodes can call |
+//! | `about` | which release each peer runs |
+//! | `unlinked` | peers without sockets, for tests |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

@@ -1,4 +1,4 @@
-//! The sending half of a link: a bounded queue, and a writer that sends everything queued in one write.
+//! This module is the sending half of a link: a bounded queue, and a writer that sends everything queued in one write.
 
 use super::about::About;
 use super::frame::Frame;

@@ -1,7 +1,8 @@
-//! Mutation testing: disables each guard in `guards.txt` in turn, and shows which tests and seeds notice.
+//! This program does mutation testing: it disables each guard in `guards.txt` in turn, and shows which tests and seeds
+//! notice.
 //!
 //! ```text
-//! just guards                    all of them; fails if one is not caught by the tests and the seed that the table names
+//! just guards                    all of them; fails if the tests and the seed that the table names miss one
 //! just guards quorum             those with `quorum` in their name
 //! just guards --search           all tests and forty seeds for each, whatever the table names; takes long
 //! just guards --search --record  the same, and writes what catches each guard into the table

@@ -1,4 +1,4 @@
-//! Adaptive view timeouts: how long a node waits for each leader, based on all of its partitions.
+//! This module decides how long a node waits for each leader, based on all of the node's partitions.
 //!
 //! A single partition cannot tell a faulty leader from a busy machine, but the node can. If its own work is late, or
 //! other leaders are just as slow, a view change would only add to the load. A leader's own speed does not affect its
@@ -8,7 +8,10 @@
 //! | the leader | timeout |
 //! |---|---|
 //! | has been silent for the base timeout plus our own delay | [`SILENT_MS`] |
-//! | otherwise | the base timeout plus our own delay, or four times the median time to execution under the other leaders; at most [`TIMEOUT_MS_MAX`] |
+//! | otherwise | the adaptive timeout, at most [`TIMEOUT_MS_MAX`] |
+//!
+//! The adaptive timeout is the base timeout plus our own delay, or four times the median time to execution under the
+//! other leaders.
 //!
 //! Unless the leader is silent, the timeout is also at least the base plus three round trips to a quorum of the
 //! replicas.

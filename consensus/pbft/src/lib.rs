@@ -1,4 +1,4 @@
-//! Waybill's PBFT replica, without I/O, clock or threads.
+//! This crate is Waybill's PBFT replica, which has no I/O, clock or threads.
 //!
 //! The crate implements Castro and Liskov's protocol ("Practical Byzantine Fault Tolerance", OSDI 1999) with public-key
 //! signatures, adapted to a ledger.
@@ -10,7 +10,7 @@
 //!
 //! ```text
 //!   envelope -> SUBMIT -> primary: PRE-PREPARE -> backups: PREPARE -> all: COMMIT -> Execute -> Executed -> CHECKPOINT
-//!                         write first             write first         sync first                  sync first      Stable
+//!                         write first             write first         sync first                sync first      Stable
 //! ```
 //!
 //! # Terms
@@ -22,7 +22,8 @@
 //! | opening | the NEW-VIEW message that starts a view |
 //! | wish | an unsigned signal that a replica wants a later view; the replica keeps voting in the current view |
 //! | complaint | an envelope sent to all replicas because the primary has not sequenced it in time |
-//! | written, durable | a *written* journal record survives a process crash; a *durable* record also survives a machine crash |
+//! | written | of a journal record: it survives a process crash |
+//! | durable | of a journal record: it also survives a machine crash |
 //!
 //! # Layout
 //! Each module below `replica` adds one part of the protocol to [`Replica`]. The other modules define the types that it
@@ -30,14 +31,22 @@
 //!
 //! | part of the protocol | modules |
 //! |---|---|
-//! | requests | `replica::request`, `submissions`: envelopes replace client requests, and complaints replace their multicast; `pauses` throttles origins whose entries are rejected |
+//! | requests | `replica::request`, `submissions`: envelopes replace client requests, and complaints their multicast |
+//! | | `pauses` throttles origins whose entries are rejected |
 //! | normal case | `replica::normal`, `replica::proposal` (when a backup accepts a proposal), `log` |
-//! | garbage collection | `replica::checkpoint`: replicas sign the ledger's tree head, so a stable checkpoint is also the ledger's certificate |
-//! | view changes | `replica::view_change` (the state machine), `new_view` (pure verification and choice of proposals) |
-//! | liveness | `replica::timer`, and `wish` in `replica::view_change`; [`failure_detector`] adapts timeouts to the load of the whole node; `replica::reclaim` gives the view back to the first primary |
+//! | garbage collection | `replica::checkpoint`: replicas sign the tree head, so a stable checkpoint is a certificate |
+//! | view changes | `replica::view_change` (the state machine), `new_view` (verification, choice of proposals) |
+//! | liveness | `replica::timer`, and `wish` in `replica::view_change` |
+//! | | [`failure_detector`] adapts timeouts to the load of the whole node |
+//! | | `replica::reclaim` gives the view back to the first primary |
 //! | non-determinism | `replica::proposal`: the primary proposes the time, and backups check that it is plausible |
-//! | persistence | `journal`, `record`, `replica::recover`; `replica::silence` after a machine crash; `replica::memory` detects a lost or outdated journal; `replica::recall` lets one of three replicas recover forgotten votes from its peers |
-//! | our additions | `replica::sync`: status messages recover lost messages, bodies are fetched by digest, and the shell fetches certified blocks; `replica::epoch`: membership changes through sequenced entries |
+//! | persistence | `journal`, `record`, `replica::recover`; `replica::silence` after a machine crash |
+//! | | `replica::memory` detects a lost or outdated journal |
+//! | | `replica::recall` lets one of three replicas recover forgotten votes from its peers |
+//! | our additions | `replica::sync`: status messages recover lost messages, and bodies are fetched by digest |
+//! | | the shell fetches certified blocks; `replica::epoch` changes the membership through sequenced entries |
+//! | the interface | `config`, `io`, [`message`], [`vote`] |
+//! | simulation | `simulator` runs a cluster deterministically around the production core |
 //!
 //! # Invariants
 //! - No message is sent before it is recorded. A proposal or prepare only binds for one view, so its record only has to

@@ -1,4 +1,4 @@
-//! The leader's task that moves the group to its latest generation of members.
+//! This module is the leader's task that moves the group to its latest generation of members.
 //!
 //! It takes the steps that [`membership`](super::membership) defines.
 

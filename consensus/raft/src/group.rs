@@ -1,4 +1,4 @@
-//! The interface through which the rest of the node uses its member of a Raft group.
+//! This module is the interface through which the rest of the node uses its member of a Raft group.
 
 use std::collections::BTreeSet;
 use std::io;

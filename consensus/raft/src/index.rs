@@ -1,4 +1,4 @@
-//! An in-memory index of where each log entry is stored, with a cache of the most recent entries.
+//! This module keeps an in-memory index of where each log entry is stored, with a cache of the most recent entries.
 
 use std::collections::VecDeque;
 use std::ops::Range;

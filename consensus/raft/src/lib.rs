@@ -1,9 +1,9 @@
-//! Runs Raft groups, for ledgers that only need to survive crashes.
+//! This crate runs Raft groups, for ledgers that only need to survive crashes.
 //!
 //! These are the global ledger, which has one group of the core's nodes, and each organisation's own ledger, which has
 //! a group of that organisation's nodes, often just one.
 //!
-//! openraft is confined to this module. None of its types appear outside it.
+//! openraft is confined to this crate. None of its types appear outside it.
 //!
 //! # How a command travels
 //! `Group::write` -> [`proposer`] (batches waiting commands into one log entry, and forwards it if this node does not
@@ -25,7 +25,8 @@
 //! | [`machines`] | its implementations for the two ledgers |
 //! | [`wire`] | the encoding of openraft's types, for the journal and for peers |
 //! | [`message`] | requests and responses between peers |
-//! | [`record`], [`index`], [`recovery`], [`log`] | the log: its journal records, their index, recovery, and openraft's storage interface |
+//! | [`record`], [`index`], [`recovery`] | the log's records in the journal, their index, and their recovery |
+//! | [`log`] | openraft's storage interface to the log |
 //! | [`snapshot`], [`state_machine`] | snapshot files; openraft's interface to a machine |
 //! | [`network`], [`incoming`] | sending to peers; receiving snapshots from them |
 //! | [`election`] | when to campaign, and heartbeats |
@@ -49,7 +50,7 @@
 //! - It never tells a removed member that it was removed. [`membership`] keeps sending it the log until it knows.
 //!
 //! # Deliberately absent
-//! This module does not choose the members: the system ledger decides, and the group follows. Nor does it validate
+//! This crate does not choose the members: the system ledger decides, and the group follows. Nor does it validate
 //! commands: a member of another organisation may lie, so each machine verifies what it applies.
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]

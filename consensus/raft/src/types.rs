@@ -1,4 +1,4 @@
-//! The types that openraft is configured with.
+//! This module defines the types that openraft is configured with.
 
 use std::sync::Arc;
 

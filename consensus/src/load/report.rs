@@ -1,4 +1,4 @@
-//! The report in which a node tells the other nodes of its organisation about its load.
+//! This module defines the report in which a node tells the other nodes of its organisation about its load.
 //!
 //! Partners learn only [`Waits::total_us`].
 

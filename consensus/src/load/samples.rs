@@ -1,4 +1,5 @@
-//! A sliding window over the last few measurements of one kind, which yields a typical value that ignores outliers.
+//! This module provides a sliding window over the last few measurements of one kind, which yields a typical value that
+//! ignores outliers.
 
 use std::collections::VecDeque;
 

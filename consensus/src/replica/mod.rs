@@ -19,12 +19,12 @@
 //! | module | role | owns |
 //! |---|---|---|
 //! | `voting` | votes on the next blocks | the PBFT core of the current epoch, its configuration and inputs |
-//! | `recorder` | writes to the journal | the replica's stream, the positions of bodies in it, and which of them the ledger has yet to execute (`decided`) |
+//! | `recorder` | writes to the journal | our stream, its bodies' positions, and the unexecuted ones (`decided`) |
 //! | `execution` | executes decided blocks | the ledger, and its flushes to the archive |
 //! | `ahead` | executes decided blocks while the ledger is far behind | a state that started from a peer's snapshot |
-//! | `submitting` | puts our node's entries into envelopes | their pacing, the key that signs them, and the callers waiting for outcomes (`waiters`) |
+//! | `submitting` | puts our node's entries into envelopes | their pacing, signing key and callers (`waiters`) |
 //! | `relaying` | on a learner, sends these envelopes to replicas | the envelopes that are not executed yet |
-//! | `fetching` | asks other nodes for blocks and snapshots | whether a fetch is under way, when to ask again, and which node to ask first |
+//! | `fetching` | asks other nodes for blocks and snapshots | the running fetch, when to retry, and whom to ask first |
 //! | `announcing` | sends certificates to the anchor, learners and stragglers | the channel to the anchor |
 //! | `deferring` | says up to which batch upkeep is due | the batches whose evidence is deferred |
 //! | `accusations` | submits proofs against dishonest replicas | which replicas were accused |

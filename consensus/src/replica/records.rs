@@ -3,8 +3,8 @@
 //! | first byte | then | written |
 //! |---|---|---|
 //! | 1 | a record of the PBFT core; some hold a body | when the core says so, synced |
-//! | 2 | `u64` height and the digest of the executed body | at execution, lazily: losing it only costs another round of votes |
-//! | 3 | `u64` height and a body fetched from a peer, or rewritten from a segment that will be removed | before it is applied, lazily |
+//! | 2 | `u64` height and the executed body's digest | at execution, lazily: a loss only costs another round of votes |
+//! | 3 | `u64` height and a body from a peer, or from a segment that will be removed | before it is applied, lazily |
 //! | 4 | a certificate | when a checkpoint is stable; the archive never gets ahead of it |
 //! | 5 | nothing: all earlier records are void | when the node leaves a branch that a takeover has left out |
 

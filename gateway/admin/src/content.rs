@@ -1,4 +1,4 @@
-//! The export of receipts with content, shared by the command line's requests and the web page.
+//! This module exports receipts with content, for the command line's requests and for the web page.
 
 use crate::missing_evidence::MissingEvidence;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! What we expect of topics, and whether their consumers get a header with the sender.
+//! This module reports what we expect of topics, and whether their consumers get a header that names the sender.
 
 use serde::{Deserialize, Serialize};
 use waybill_ledger::state_machine::Topic;

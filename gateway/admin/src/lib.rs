@@ -1,5 +1,7 @@
-//! The operations that operators and users ask of a node, and two of the three ways in: the HTTP port, and commands
-//! that have logged in. The third is the web page, which has its own crate. No Kafka request depends on this one.
+//! This crate holds the operations that operators and users ask of a node.
+//!
+//! It serves them on the HTTP port and to commands that have logged in. The web page, in `waybill-web`, is the third
+//! way in. No Kafka request depends on this crate.
 //!
 //! # Invariants
 //! - Every operation has one row in [`operations::table`], and runs only through [`dispatch`].
@@ -12,11 +14,11 @@
 //! | [`dispatch`] | the dispatcher, which authorises, audits and runs an operation |
 //! | [`http`], `token` | the way in at the HTTP port, and the token that the port may demand |
 //! | [`remote`], `uploads` | the way in after a login on a Kafka listener, and the files that a connection is sending |
-//! | [`status`] | who is connected, and what waits for whom |
-//! | [`partners`] | whom we accept, and what each takes of this node |
-//! | [`profile`] | all about one partner |
+//! | [`status`] | which nodes are connected, and which changes are waiting for whom |
+//! | [`partners`] | the partners that we accept, and how much of this node each one uses |
+//! | [`profile`] | the report on a single partner |
 //! | [`feeds`] | what we expect of topics |
-//! | [`topics`], [`groups`] | what both the operations and the web page show of them |
+//! | [`topics`], [`groups`] | the descriptions of topics and groups that the operations and the web page show |
 //! | [`content`] | the receipt of a file, for the operations and the web page |
 //! | [`missing_evidence`] | the warning that evidence may still be missing |
 //! | [`telemetry`] | the metrics of the process |

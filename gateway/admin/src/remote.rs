@@ -1,4 +1,4 @@
-//! The way in for commands that act as a user. They log in on a Kafka listener, which
+//! This module serves the commands that have logged in as a user. They log in on a Kafka listener, which
 //! [hands](waybill_kafka::server::handover) the connection over, and then speak HTTP/1.1.
 //!
 //! An error is a sentence for the user, and status 503 says that repeating the request may help.

@@ -1,4 +1,4 @@
-//! The report that `waybill status` and the web page show.
+//! This module builds the report that `waybill status` and the web page show.
 //!
 //! It says which nodes are connected, what is wrong, and which changes are waiting for whom.
 

@@ -1,4 +1,4 @@
-//! The token that protects the HTTP port.
+//! This module holds the token that protects the HTTP port.
 //!
 //! A loopback address alone proves little: other users of the machine, sidecars and forwarded ports all connect from
 //! it. Only the node's operators can read the file with the token.

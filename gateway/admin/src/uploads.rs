@@ -1,4 +1,5 @@
-//! The files that a logged-in command is sending. They belong to its connection, and are abandoned when that closes.
+//! This module keeps the files that a logged-in command is sending. They belong to its connection, and are abandoned
+//! when that closes.
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -25,7 +26,7 @@ pub(crate) enum Staged {
 /// The result for a file that is now in its topic.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Sent {
-    /// Its version.
+    /// The file's version, which is the offset of its manifest.
     pub offset: Offset,
     /// Whether the topic already had this file, so that nothing was sent.
     pub is_unchanged: bool,

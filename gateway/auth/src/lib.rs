@@ -1,8 +1,8 @@
-//! Client security: TLS, and logins with passwords, [tokens](oidc) and [certificates].
+//! This crate secures clients' connections with TLS, and logs clients in with passwords, [tokens](oidc) and
+//! [certificates].
 //!
-//! A node has several [listeners](waybill_node::listener), each with a security protocol as in Kafka, and a socket
-//! ([`waybill_kafka::server::BoundListener`]). On a SASL listener, every connection goes through
-//! `server::authenticate`:
+//! A node has several [listeners](waybill_node::listener), each with a security protocol as in Kafka. Their sockets are
+//! in `waybill-kafka`, where every connection to a SASL listener goes through `server::authenticate`:
 //!
 //! ```text
 //! socket -> TLS handshake -> authenticate: ApiVersions, SaslHandshake, tokens -> Authenticated -> requests
@@ -10,21 +10,33 @@
 //! ```
 //!
 //! # Invariants
-//! - Only this module creates an [`Authenticated`], and only from a password, token, certificate or access key that it
+//! - Only this crate creates an [`Authenticated`], and only from a password, token, certificate or access key that it
 //!   has checked.
 //! - No [`Authenticated`] is called `ANONYMOUS`, whatever the ledger holds.
-//! - Every login at a Kafka listener, failed or not, passes [`Logins::conclude`].
+//! - Every login at a Kafka listener, failed or not, passes through [`Logins::conclude`].
 //! - Passwords are neither stored nor logged: users are SCRAM credentials on the organisation's ledger. PLAIN derives
 //!   the SCRAM keys from the password, on blocking threads and only a few at a time ([`Users`]). A successful check is
 //!   cached in memory as a MAC.
 //! - Keys and proofs are compared in constant time. A user who does not exist gets the same challenge, computation and
 //!   response as one who does.
 //!
+//! # Layout
+//! | module | holds |
+//! |---|---|
+//! | `logins`, [`sasl`] | the ways to log in at one node; one connection's SASL dialogue |
+//! | `plain`, `scram`, `scram_client` | the PLAIN mechanism, and both sides of SCRAM |
+//! | `users`, `credential` | looking up users and checking their passwords; deriving SCRAM credentials |
+//! | `remembered`, `turns` | the cache of successful password checks; a FIFO lock for each key |
+//! | [`oidc`] | tokens from an OpenID Connect provider |
+//! | [`certificates`] | clients' certificates, and their revocation |
+//! | [`access_keys`] | the access keys of the S3 endpoint |
+//! | [`tls`], [`keystore`] | TLS for clients; reading certificates and private keys from an operator's files |
+//!
 //! # Deliberately absent
 //! - SASLprep (RFC 4013): names and passwords are taken as their UTF-8 bytes, as Kafka and librdkafka take them. A
-//!   password that is typed in another Unicode form is another password.
+//!   password that is typed in another Unicode form is a different password.
 //! - Channel binding (`SCRAM-...-PLUS`), delegation tokens, GSSAPI, unsigned and opaque tokens, OCSP.
-//! - Authorisation, which is in [`waybill_broker::access`].
+//! - Authorisation, which is in `waybill_broker::access`.
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

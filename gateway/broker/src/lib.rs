@@ -1,4 +1,4 @@
-//! The broker: everything that a gateway's ways in and out have in common, and the state that they share.
+//! This crate is the broker, which holds the logic and the state that all of a gateway's interfaces share.
 //!
 //! Kafka's handlers, the S3 endpoint, folders and the web page all authorise, publish and read through this crate, so
 //! that a permission or a limit holds for each of them. The crate itself listens on no socket.
@@ -7,24 +7,28 @@
 //! - **The gateway trusts only its own node**: it acknowledges what its own replica has executed.
 //!
 //! # Layout
-//! A module uses only those below it.
+//! A module uses only the modules below it in this table.
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`broker`] | assembles one node, and starts its tasks |
-//! | [`files`] | topics of files, on top of the two paths |
-//! | [`schemas`] | schemas that travel with records, on top of them too |
+//! | [`broker`] | the assembly of one node, and the start of its tasks |
+//! | [`files`] | topics of files, built on the produce and fetch paths |
+//! | [`schemas`] | schemas that travel with records, built on the same two paths |
 //! | [`shares`] | how members of share groups get and acknowledge records, at any gateway |
 //! | [`topics`] | creating, altering and deleting topics on the system ledger |
 //! | [`settings`] | a gateway's settings |
 //! | [`exchange`] | the produce and fetch paths |
 //! | [`leaders`] | which gateway leads each partition |
-//! | [`txns`], [`producer_ids`] | Kafka's transactions: their coordinator and their markers; ids of idempotent producers |
+//! | [`txns`] | the coordinator and the markers of Kafka's transactions |
+//! | [`producer_ids`] | the ids of idempotent producers |
 //! | [`groups`] | consumer groups and share groups, and which node runs them |
 //! | [`access`] | authorisation, for every request |
 //! | [`audit`] | the log of what users have done |
 //! | [`quotas`] | how much clients may send and read |
-//! | [`session`] | what is known of a connection and a request |
+//! | [`session`] | the context of a connection and of a request |
+//!
+//! # Deliberately absent
+//! Kafka's handlers are in `waybill-kafka`, logins in `waybill-auth`, and events and alerts in `waybill-observe`.
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

@@ -1,4 +1,4 @@
-//! Connects topics of files to folders and buckets.
+//! This crate connects topics of files to folders and buckets.
 //!
 //! A *source* sends the files that appear in a folder or bucket, and a *sink* writes a topic's files to one. The
 //! receipt archive is here too, since it writes to the same kinds of destination.

@@ -1,4 +1,4 @@
-//! The HTTP/1.1 server that a node's HTTP interfaces share.
+//! This crate is the HTTP/1.1 server that a node's HTTP interfaces share.
 //!
 //! It serves the HTTP port, the web page, the S3 endpoint, the schema registry, and the connections that commands hand
 //! over after a Kafka login. Each of these supplies its own handler and limits.

@@ -1,4 +1,5 @@
-//! Serves Kafka's protocol: it accepts clients, logs them in, and answers each request with the help of the broker.
+//! This crate serves Kafka's protocol: it accepts clients, logs them in, and answers each request with the help of the
+//! broker.
 //!
 //! A handler translates between Kafka's messages and [`waybill_broker`], which does the work. Records take one of two
 //! paths:

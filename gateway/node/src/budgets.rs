@@ -2,8 +2,8 @@
 //!
 //! | budget | enforced by | beyond it |
 //! |---|---|---|
-//! | bytes | the connector's [`Tally`](waybill_connector::Tally) | batches are pulled only for clients, and are not stored |
-//! | partitions | [`Following`](waybill_consensus::node::Following) | a topic has no replica here until a client uses it |
+//! | bytes | the connector's [`Tally`](waybill_connector::Tally) | batches are pulled only for clients, not stored |
+//! | partitions | [`Following`](waybill_consensus::node::Following) | a topic has no replica until a client uses it |
 
 use crate::ledgers::{Changes, Ledgers};
 use parking_lot::Mutex;

@@ -1,4 +1,5 @@
-//! What a node does without a Kafka client. Nothing here knows of requests or sessions.
+//! This crate holds the work that a node does without a Kafka client. It reads the ledgers, stores and delivers
+//! payloads, and runs the background loops that keep both in step. Nothing here knows of Kafka's requests or sessions.
 //!
 //! # Terms
 //! - An entry is *sequenced* when its ledger's replicas have agreed on its position, and *executed* when a replica has
@@ -14,29 +15,29 @@
 //! |---|---|
 //! | [`ledgers`] | reading the node's ledgers, and submitting changes |
 //! | [`payloads`] | the organisation's connector, embedded or separate |
-//! | [`names`] | which topic a name means |
-//! | [`lookup`] | the same for commands and pages, which also concern topics that clients do not see |
+//! | [`names`] | which topic a client means by a name |
+//! | [`lookup`] | finding topics for commands and pages, including topics that clients do not see |
 //! | [`acceptance`] | accepting the partners that are invited, configured or used |
 //! | [`policy`] | topics' settings, ordering and placement |
 //! | [`registry`] | which ledger a change of topics or access goes to |
 //! | [`joining`] | invitations, and changes of the network that wait for signatures |
 //! | [`participation`] | whether we read a partition |
-//! | [`own_batches`] | what we have sent or signed for, which stays ours without a grant |
+//! | [`own_batches`] | the batches that we have sent or signed for, which stay ours without a grant |
 //! | [`holds`] | holds on partners: an owner pauses their pulls or writes |
 //! | [`budgets`] | how much each partner can make our nodes hold |
-//! | [`feeds`] | what we expect of the topics that we read, and whether consumers get their senders |
+//! | [`feeds`] | what we expect of the topics that we read, and whether consumers see who sent each batch |
 //! | `choices` | changing one of our choices as the reader of a topic, without undoing another |
 //! | [`delivery`] | permission checks, evidence and claims |
-//! | [`hurrying`] | when deferred evidence must not wait, and what a reader is told of missing evidence |
+//! | [`hurrying`] | when deferred evidence must be flushed, and how missing evidence is reported |
 //! | [`contracts`] | topics' own contracts, and the batches that they quarantine |
 //! | [`deletion`] | retention, compaction, erasure and cutting ledgers |
 //! | [`kept_files`] | dropped files that stay until sinks have written them |
 //! | [`wanted`] | which batches a node should hold, and getting those that it lacks |
 //! | [`received`] | whether a partner can still supply a lost batch, and which ones an operator has given up |
-//! | [`unarchived`] | what removal and cuts leave until the receipt archives have written it |
+//! | [`unarchived`] | the payloads and blocks that must stay until the receipt archives have written them |
 //! | [`whereabouts`] | which of the organisation's nodes have a batch in their stores |
-//! | `erasure_news` | asking other nodes for erasures that this one has missed |
-//! | [`absences`] | whether a receipt archive must wait for such erasures before it takes content |
+//! | `erasure_news` | asking other nodes for erasures that this node has missed |
+//! | [`absences`] | whether a receipt archive must wait for missed erasures before it writes content |
 //! | [`controller`] | which partitions the node has, and the workers that run for each |
 //! | [`reconcile`] | making the stores hold what the ledgers say, and nothing else |
 //! | [`backup`] | taking backups, and what a restored node must catch up on |
@@ -46,7 +47,9 @@
 //! | [`listener`], [`introduction`] | the addresses at which clients reach the organisation's gateways |
 //! | [`coordination`] | which node coordinates for the organisation |
 //! | [`data_dir`] | whether a data directory is free, writable, and of this network |
-//! | [`log_limiter`] | keeps recurring events from flooding the log |
+//! | [`log_limiter`] | keeping recurring events from flooding the log |
+//! | `newest` | how far the network's ledgers have come |
+//! | `retry` | when to retry work that could not be finished |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

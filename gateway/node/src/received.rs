@@ -1,7 +1,7 @@
 //! Deals with partners' batches that our organisation has lost: their senders may still supply them.
 //!
-//! An operator can give lost ones up. Unlike for our own batches, that erases nothing: the organisation's ledger notes
-//! their offsets.
+//! An operator can give up lost batches. Unlike giving up our own batches, that erases nothing: the organisation's
+//! ledger only notes their offsets.
 
 use crate::choices;
 use crate::ledgers::Ledgers;

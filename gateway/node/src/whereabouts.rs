@@ -76,8 +76,8 @@ pub async fn find(
     Ok(found)
 }
 
-/// Asks another of our nodes whether it can read each of these batches. The list is empty if that node does not say.
-/// Releases up to 0.2 cannot be asked, and are taken to have their copies.
+/// Asks another of our nodes whether it can read each of these batches. The list is empty if that node does not answer.
+/// Releases up to 0.2 cannot be asked, and are assumed to have their copies.
 pub(crate) async fn held_by(node: &Node, sibling: NodeId, ledger: LedgerId, entries: &[Arc<BatchEntry>]) -> Vec<bool> {
     if entries.is_empty() || siblings::is_outdated(node, sibling) {
         return vec![true; entries.len()];

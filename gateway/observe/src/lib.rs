@@ -1,4 +1,4 @@
-//! This module tells operators what is happening, through [`events`], [`alerts`], backlogs ([`lag`]) and reports of
+//! This crate tells operators what is happening, through [`events`], [`alerts`], backlogs ([`lag`]) and reports of
 //! unusual behaviour ([`detector`]). It never writes to the network's ledgers, and no request waits for it.
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]

@@ -1,5 +1,5 @@
-//! Implements Kafka's protocol: typed requests and responses, record batches, and error codes. The crate knows nothing
-//! of consensus or connectors.
+//! This crate implements Kafka's protocol: typed requests and responses, record batches, and error codes. It knows
+//! nothing of consensus or connectors.
 //!
 //! # Invariants
 //! - **No length sent by a client is trusted**: [`wire::frame`] and [`wire::request`] bound everything before it is

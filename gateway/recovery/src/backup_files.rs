@@ -3,7 +3,7 @@
 //! ```text
 //! waybill-backup               the index. Replacing it is what completes a run
 //! waybill-backup.unfinished    how far an interrupted run has come
-//! waybill-backup.successors    the root's changes of its nodes, if a successor was made from the backup since its last run
+//! waybill-backup.successors    the root's changes of its nodes, if a successor was made since the backup's last run
 //! pieces/HASH                  written before an index names them, and removed after none does
 //! ```
 

@@ -1,17 +1,17 @@
-//! `waybill backup`, `waybill restore` and `waybill recover`. The format and the node's side are in
-//! [`waybill_node::backup`].
+//! This crate implements `waybill backup`, `waybill restore` and `waybill recover`. The backup's format and the running
+//! node's side are in [`waybill_node::backup`].
 //!
 //! | module | holds |
 //! |---|---|
 //! | `backup_files` | the files of a backup in its folder or bucket |
-//! | `source` | a backup as its root reads it |
+//! | `source` | a backup, decrypted and verified with the root |
 //! | `request`, `restore` | the options of a restore, and its steps in their order |
 //! | `later_nodes` | what changes if another node was admitted after the backup |
-//! | `running`, `report` | getting admitted and taking ledgers over; what is lost, in words |
-//! | `recover` | finds out what a node needs, and does it with the other modules |
+//! | `running`, `report` | getting admitted and taking ledgers over; telling the operator what is lost |
+//! | `recover` | finding out what a node needs, and doing it with the other modules |
 //! | `directory` | the successor's configuration and keys |
 //! | `rejoin` | how a successor, which no node knows yet, gets into the network |
-//! | `payloads` | the successor's payloads, and which are lost |
+//! | `payloads` | importing the successor's payloads, and finding which are lost |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

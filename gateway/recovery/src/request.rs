@@ -1,4 +1,4 @@
-//! The options of a restore, which all of its steps consult.
+//! This module defines the options of a restore, which all of its steps consult.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

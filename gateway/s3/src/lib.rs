@@ -1,4 +1,4 @@
-//! Serves the S3 endpoint, on which a bucket is a topic of files and an object is a file.
+//! This crate serves the S3 endpoint, on which a bucket is a topic of files and an object is a file.
 //!
 //! ```text
 //! connection -> front -> s3s (signature) -> door (user) -> s3s (route, XML) -> operation -> FileTopic

@@ -1,4 +1,5 @@
-//! Serves the read-only part of Confluent's Schema Registry API, for the schemas that are sent along with records.
+//! This crate serves the read-only part of Confluent's Schema Registry API, for the schemas that are sent along with
+//! records.
 //!
 //! ```text
 //! request -> login (user) -> route -> scope (which topics, of which registry) -> answer

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | a context, `.acme` | acme's schemas, in all topics that the user may read |
 //! | a subject such as `orders-value` | the schemas of the topic that the user's consumers call `orders` |
-//! | neither | the schemas of the registry whose topics the organisation's clients use, if there is only one such registry |
+//! | neither | the schemas of the registry whose topics the organisation's clients use, if there is only one |
 
 use crate::error::{Code, Error};
 use crate::route::split_context;

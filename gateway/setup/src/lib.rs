@@ -1,10 +1,10 @@
-//! Everything that a node needs before it can start: its configuration, its keys, its directory and a place in a
-//! network.
+//! This crate prepares everything that a node needs before it can start: its configuration, its keys, its directory and
+//! a place in a network.
 //!
 //! The binary's commands and `waybill-recovery` use this crate. It starts no node.
 //!
 //! # Layout
-//! Each module uses only those below it.
+//! Each module uses only the modules below it.
 //!
 //! | module | holds |
 //! |---|---|

@@ -1,5 +1,5 @@
-//! Runs a whole network of the product's own nodes in one thread, under virtual time. One seed is one run, in every
-//! process.
+//! This crate runs a whole network of the product's own nodes in one thread, under virtual time. A seed gives the same
+//! run in every process.
 //!
 //! A network is made and changed by the real commands, such as `waybill init`, `join` and `restore`. A small Kafka
 //! client writes and reads. A [`scenario`] tells one story, and a [`Plan`] is a story that a seed has chosen.
@@ -16,14 +16,14 @@
 //! | `process` | the process of a run |
 //! | `plan` | what a seed decides, and what each fault does |
 //! | `sim` | what a scenario can do: [`Sim`] |
-//! | `workload` | writers, groups, files and operators that go on meanwhile |
+//! | `workload` | writers, groups, files and operators that keep working while faults happen |
 //! | `kafka`, `http`, `command` | the clients, and the commands of `waybill` |
 //! | `system` | the machines: clocks, random numbers, threads, disks and sockets |
 //!
 //! # Deliberately absent
-//! Races within a piece of code that does not wait, missing syncs of directories, sled, buckets and databases,
-//! webhooks, identity providers, watched folders, and the habits of real Kafka clients. The stories in `compat-tests`
-//! have those.
+//! The simulator does not cover races within a piece of code that does not wait, missing syncs of directories, sled,
+//! buckets and databases, webhooks, identity providers, watched folders, and the habits of real Kafka clients. The
+//! stories in `compat-tests` cover those.
 
 mod command;
 mod http;

@@ -1,5 +1,5 @@
-//! The client through which operators' commands talk to a node, either at its HTTP port or at a Kafka listener after a
-//! login.
+//! This module is the client through which operators' commands talk to a node, either at its HTTP port or at a Kafka
+//! listener after a login.
 
 use super::error::AskError;
 use super::output::{warn_of_missing_evidence, word};

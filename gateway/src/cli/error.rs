@@ -1,4 +1,5 @@
-//! The errors of commands, grouped by who is to blame. Each displays as one sentence for the operator.
+//! This module defines the errors of commands, grouped by who is to blame. Each displays as one sentence for the
+//! operator.
 
 use super::remote::RemoteError;
 use hyper::StatusCode;

@@ -1,4 +1,5 @@
-//! The web page: HTML rendered here, and a script that keeps it current. `docs/guides/web.md` is its manual.
+//! This crate serves the node's web page. The node renders the HTML, and a script keeps it up to date.
+//! `docs/guides/web.md` is the manual.
 //!
 //! ```text
 //! HTTP port, from loopback -> Host -------------------------> Viewer (operator) -> pages
@@ -9,23 +10,24 @@
 //! # Invariants
 //! - Values reach HTML only through `maud`, which escapes them. The content security policy allows no inline script or
 //!   style, except the checker's own.
-//! - Pages find topics and groups only through a [`Viewer`], which asks the gate that Kafka requests pass.
-//! - GET changes nothing but to finish a sign-in, and to pull the batches of a lazy topic once the user has agreed.
-//! - No list on a page is unbounded.
+//! - Pages find topics and groups only through a [`Viewer`], which asks the same gate that authorises Kafka requests.
+//! - A GET changes nothing, with two exceptions: it can finish a sign-in, and it can pull the batches of a lazy topic
+//!   once the user has agreed.
+//! - Every list on a page has a bounded length.
 //!
 //! # Layout
 //! | module | holds |
 //! |---|---|
-//! | [`loopback`], [`secure`] | the two doors |
+//! | [`loopback`], [`secure`] | the two ways in: the HTTP port and `web.listener` |
 //! | [`provider`], [`paths`] | the sign-in through a provider; the paths of all sign-ins |
 //! | [`sessions`] | who is signed in |
-//! | [`viewer`] | what they may see and change |
+//! | [`viewer`] | what a visitor may see and change |
 //! | [`pages`], [`actions`] | what is shown, and what buttons do |
 //! | [`certificate`] | a receipt as one HTML page, and the checker that runs in a browser |
 //! | [`decisions`] | who signed each grant |
 //! | [`transfers`] | uploads and downloads of files |
 //! | [`download`] | downloads of receipts and certificates |
-//! | [`server`] | hands the listener's requests to the router |
+//! | [`server`] | handing the listener's requests to the router |
 //! | [`request`], [`response`] | cookies and forms; security headers and static files |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]

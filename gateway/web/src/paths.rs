@@ -1,4 +1,4 @@
-//! The paths of the sign-in. Pages link to them, and `secure` serves them.
+//! This module defines the paths of the sign-in. Pages link to them, and `secure` serves them.
 
 pub(crate) const SIGN_IN: &str = "/ui/sign-in";
 pub(crate) const SIGN_OUT: &str = "/ui/sign-out";

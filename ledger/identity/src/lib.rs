@@ -1,4 +1,4 @@
-//! A node's identity, the authentication of its peers, and the messages by which newcomers join a network.
+//! This crate holds a node's identity, authenticates its peers, and defines the messages by which newcomers join.
 //!
 //! `waybill-ledger` lists a network's organisations and public keys. This crate holds the matching private keys, and
 //! defines the messages that lead to a change of the network. Nothing here is async or opens a connection.
@@ -21,8 +21,8 @@
 //! | [`proposal`] | changes of the network that wait for signatures |
 //!
 //! # Deliberately absent
-//! Other crates define the genesis and the roster (`waybill-ledger`), dial peers (`waybill-transport`) and issue
-//! certificates (`waybill`).
+//! Other crates define the genesis and the roster (`waybill-ledger`), dial peers (`waybill-transport`, `waybill-links`)
+//! and issue certificates (`waybill-setup`).
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

@@ -4,7 +4,8 @@
 //!
 //! | who | holds | does |
 //! |---|---|---|
-//! | the partition's task | the only [`Partition`] | [`apply`](Partition::apply), [`certified`](Partition::certified), [`take_flush`](Partition::take_flush) |
+//! | the partition's task | the only [`Partition`] | [`apply`](Partition::apply), [`certified`](Partition::certified) |
+//! | | | [`take_flush`](Partition::take_flush) |
 //! | a blocking thread | a [`Flush`] | [`write`](Flush::write)s it to the [archive](waybill_storage::archive) |
 //! | gateway, connector, anchor, receipts | [`Reader`], cloned | read |
 //!

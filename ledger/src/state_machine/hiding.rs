@@ -5,7 +5,7 @@
 //!
 //! | a change that | is refused |
 //! |---|---|
-//! | a member makes, and that names an organisation, node or topic which the member does not know | exactly as if there were no such name |
+//! | a member makes, naming an organisation, node or topic unknown to it | exactly as if there were no such name |
 //! | makes a member the party of a topic with another member | unless the topic has `waybill.members=together` |
 //!
 //! [`crate::global`] decides which parts of the ledger each member is told.

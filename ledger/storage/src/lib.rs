@@ -27,8 +27,8 @@
 //! | `simulation` | the hooks by which the simulator replaces those threads |
 //!
 //! # Deliberately absent
-//! Other crates define the archive's keys and rows (`waybill-ledger`) and the journal's records (`waybill-consensus`),
-//! and store payloads (`waybill-connector`).
+//! Other crates define the archive's keys and rows (`waybill-ledger`) and the journal's records (`waybill-consensus`,
+//! `waybill-raft`), and store payloads (`waybill-connector`).
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

@@ -1,4 +1,4 @@
-//! The content of a batch, as a receipt discloses it.
+//! This module defines the content of a batch, as a receipt discloses it.
 //!
 //! Connectors produce an [`Opening`], and Kafka's decoder a [`Record`]. Both types are here so that those crates need
 //! not depend on the receipts.

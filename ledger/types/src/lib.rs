@@ -1,12 +1,12 @@
-//! The data on Waybill's ledgers, and its canonical encoding.
+//! This crate defines the data on Waybill's ledgers, and its canonical encoding.
 //!
 //! Everything that two organisations must agree on byte for byte is defined here: identifiers, commitments,
 //! entries, envelopes, blocks and checkpoints. The crate uses no clock, sockets, threads or hash-ordered
 //! collections, so every replica computes the same result from the same input.
 //!
 //! # Invariants
-//! - **Canonical**: one value has one encoding ([`codec`]); decoding rejects trailing bytes, unknown tags
-//!   and lengths beyond the input. What was received is hashed and verified as received, never re-encoded.
+//! - **Canonical**: one value has one encoding ([`codec`]); decoding rejects trailing bytes, unknown tags and lengths
+//!   beyond the input. Received bytes are hashed and verified as they were received, and never re-encoded.
 //! - **Domain separation**: each digest and each signature starts with its own tag ([`digest`]).
 //! - **Pinned**: golden vectors in the tests fix each encoding. Changing an encoding changes the protocol.
 //!
@@ -28,7 +28,7 @@
 //! | [`network`] | the organisations and nodes of a network, and changes to them |
 //! | [`card`] | an organisation's legal name, and its root's fingerprint |
 //! | [`access`] | grants between organisations |
-//! | [`acceptance`] | accepting and declining what others grant |
+//! | [`acceptance`] | accepting and declining other organisations' grants |
 //! | [`conditions`] | contracts, sealing and deadlines of a topic |
 //! | [`holds`] | holds on partners |
 //! | [`limits`] | how much a member may make the core hold |
@@ -37,7 +37,7 @@
 //! | [`entry`] | the entries that an organisation can submit |
 //! | `needs` | which rules an entry or a body needs |
 //! | [`txn`] | identifiers and markers of Kafka transactions |
-//! | [`files`] | the pieces of a file, dropping it, and signing for it |
+//! | [`files`] | the pieces of a file, and the entries that drop it or sign for it |
 //! | [`sealing`] | the flags of encrypted batches |
 //! | [`receive`] | what a receiver signs for |
 //! | [`request`], [`claims`] | a receiver's signed request; demands, claims of non-delivery, disputes |
@@ -48,7 +48,8 @@
 //! | [`checkpoint`] | signed notes over tree heads; certificates signed by a quorum |
 //!
 //! # Deliberately absent
-//! Storage, networking, and the state machines' rules: they are in `waybill-ledger` and above.
+//! Storage is in `waybill-storage`, the state machines' rules are in `waybill-ledger`, and networking is in the crates
+//! above them.
 #![no_std]
 #![forbid(unsafe_code)]
 #![deny(clippy::unwrap_used, clippy::panic)]

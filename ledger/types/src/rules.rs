@@ -1,21 +1,38 @@
-//! The rules that a ledger follows, and what each version of them adds.
+//! This module lists the versions of the rules that a ledger can follow, and what each adds.
 //!
 //! A block is always executed under the rules that were in force at its height. Otherwise replaying an old ledger would
 //! give outcomes and state roots other than the certified ones. Code that differs between versions calls one of the
 //! methods of [`Rules`], so this module lists all differences.
 //!
-//! | rules | add |
-//! |---|---|
-//! | 0.1 | the baseline that every release supports |
-//! | 0.2 | topic names per organisation; changes to a topic's access rules and settings, after which a former reader can still confirm earlier deliveries; retention, erasure and compaction; cutting ledgers; throttling of origins whose transactions are rejected; delayed checkpoints; Kafka transactions and KIP-848 groups; contracts, events, sealing and delivery deadlines; signed requests in `Retrieve`, and disputes; holds on partners; work avoids slow nodes; a ledger's first block names its initial rules |
-//! | 0.3 | takeovers; an erasure can be confirmed after the log start has passed it; every node takes copies of its organisation's batches; batches of 100 MiB, topics' own codecs, and timestamps more than an hour ahead; quotas without effect; settings of up to 32,767 bytes; throttling of origins whose accepted entries append nothing; owners sequence their own topics, on one node or three, and keep private ones at home; numbered changes of access; keys count only with their root's certificate; countersignatures; pushed blocks and open pulls; core and members; nodes without an address; origins change without an epoch; topics of files, and access keys for S3; schema topics; unsigned votes among one owner's replicas; rarer checkpoints on busy nodes |
-//! | 0.4 | organisations accept and decline what partners share, and reserve names; limits on what one organisation adds to the system ledger; retention is checked against the block's time; takeovers with a non-default gap or an earlier time; producer ids follow the clock; partitions grow to three replicas unasked; deleted records can be erased; nodes keep dropped files for sinks; receivers sign for commitments; cards; hidden members, and offers with an addressee; more organisations, grants and readers; share groups; a change of the network that could be a replay must name a role |
-//! | 0.5 | rewrites are copied before they are sequenced; a hurried node says when its evidence is not sequenced; a reader's choices change one at a time |
+//! # What each version adds
+//! - **0.1** is the baseline that every release supports.
+//! - **0.2** adds: topic names per organisation; changes to a topic's access rules and settings, after which a former
+//!   reader can still confirm earlier deliveries; retention, erasure and compaction; cutting ledgers; throttling of
+//!   origins whose entries are rejected; delayed checkpoints; Kafka transactions and KIP-848 groups; contracts, events,
+//!   sealing and delivery deadlines; signed requests in `Retrieve`, and disputes; holds on partners; moving work away
+//!   from slow nodes; a ledger's first block names its initial rules.
+//! - **0.3** adds: takeovers; an erasure can be confirmed after the log start has passed it; every node takes copies of
+//!   its organisation's batches; batches of 100 MiB, topics' own codecs, and timestamps more than an hour ahead; quotas
+//!   that are stored but have no effect; settings of up to 32,767 bytes; throttling of origins whose accepted entries
+//!   append nothing; owners sequence their own topics, on one node or three, and keep private topics on their own
+//!   ledger; numbered changes of access; keys count only with their root's certificate; countersignatures; pushed
+//!   blocks and open pulls; core and members; nodes without an address; origins change without an epoch; topics of
+//!   files, and access keys for S3; schema topics; unsigned votes among one owner's replicas; rarer checkpoints on busy
+//!   nodes.
+//! - **0.4** adds: organisations accept and decline what partners share, and reserve names; limits on what one
+//!   organisation adds to the system ledger; retention is checked against the block's time; takeovers with a
+//!   non-default gap or an earlier time; producer ids follow the clock; partitions grow to three replicas
+//!   automatically; deleted records can be erased; nodes keep dropped files for sinks; receivers sign for commitments;
+//!   cards; hidden members, and offers with an addressee; more organisations, grants and readers; share groups; a
+//!   change of the network that could be a replay must name a role.
+//! - **0.5** adds: rewrites are copied before they are sequenced; a node that is asked for its deferred evidence
+//!   reports when that evidence is not sequenced in time; a reader's choices change one at a time.
 //!
 //! # How a ledger switches to newer rules
-//! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of members, and
-//! the rules take effect with that epoch. So a quorum has agreed to the change, and no vote or body spans it. The vote
-//! is encoded so that releases that only know rules 0.1 can decode and count it: see [`Rules::as_node`].
+//! The ledger's replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of
+//! members, and the rules take effect with that epoch. A quorum has therefore agreed to the change, and no vote or body
+//! spans it. The vote is encoded so that releases that only know rules 0.1 can decode and count it: see
+//! [`Rules::as_node`].
 
 use crate::codec::{Codec, DecodeError, Reader, decode_items};
 use crate::codec_struct;

@@ -1,4 +1,4 @@
-//! The floor: a broker that does only what no build of Waybill could leave out, for the same clients.
+//! The floor is a broker that does only what no build of Waybill could leave out, for the same clients.
 //!
 //! Parts that are timed alone do not add up on a small machine, where a sync needs the processors too and a woken
 //! thread finds its caches cold. So they run together here, in plain threads of one process. It has no ledger, index,

@@ -1,4 +1,5 @@
-//! What it takes to keep and sequence batches. Other nodes are threads, which end when their links close.
+//! This module does the least work that is needed to keep and sequence batches. Other nodes are threads, which end when
+//! their links close.
 
 use std::fs::File;
 use std::hint::black_box;

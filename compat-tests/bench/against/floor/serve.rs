@@ -1,4 +1,4 @@
-//! The floor's Kafka listener. It has one topic at a time, of which partition 0 can be read.
+//! This module is the floor's Kafka listener. It has one topic at a time, of which partition 0 can be read.
 
 use std::collections::{BTreeSet, HashMap};
 use std::error::Error;

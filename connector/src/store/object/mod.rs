@@ -15,7 +15,7 @@
 //! | lost | effect |
 //! |---|---|
 //! | the index | it is rebuilt from the objects' listings and the segments on disk |
-//! | the whole disk | the bucket's contents are recovered; payloads in segments that were not full are lost, unless they were copied |
+//! | the whole disk | the bucket's contents are recovered; uncopied payloads in segments that were not full are lost |
 //! | an object | its payloads are lost; as for a segment on disk, the log and a metric report it |
 //!
 //! Payloads removed shortly before the disk was lost may reappear. They are removed again, because the connector's

@@ -62,7 +62,7 @@ pub struct Seeded {
 }
 
 impl Seeding {
-    /// `dir` is [`NodeParts::dir`](crate::node::NodeParts::dir).
+    /// Opens the archive of a stopped node. `dir` is [`NodeParts::dir`](crate::node::NodeParts::dir).
     pub async fn open(dir: &Path, network: NetworkId) -> Result<Self, Failure> {
         crate::node::storage::wait_until_closed(dir).await;
         Ok(Seeding { archive: Archive::open(&dir.join("archive"))?, network })

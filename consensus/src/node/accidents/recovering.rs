@@ -1,4 +1,4 @@
-//! The methods of [`Node`] that detect accidents and recover from them.
+//! This module holds the methods of [`Node`] that detect accidents and recover from them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;

@@ -3,13 +3,17 @@
 //! | module | job |
 //! |---|---|
 //! | `replicas` | knows the running replicas |
-//! | `placement`, `following`, `starter` | decides which replicas run here, and which are beyond a partner's budget; starts one |
+//! | `placement`, `following` | decides which replicas run here, and which are beyond a partner's budget |
+//! | `starter` | starts one replica |
 //! | `groups` | runs the two Raft groups |
-//! | `feed`, `anchor`, `sharing` | copies certified blocks into our copy of the global ledger, and from there to the core |
-//! | `barrier`, `hurrying` | waits for evidence, and says what may still be missing; asks nodes to flush deferred evidence |
+//! | `feed` | copies certified blocks into our copy of the global ledger |
+//! | `anchor`, `sharing` | shares those blocks with the core |
+//! | `barrier` | waits for evidence, and says what may still be missing |
+//! | `hurrying` | asks nodes to flush deferred evidence |
 //! | `catching_up` | brings a replica up to date for a command that must miss nothing |
 //! | `late_receipts` | puts a former reader's signatures on a ledger that it no longer follows |
-//! | `succession`, `admission`, `rules` | votes for a ledger's next epoch, and on who may submit; decides when newer rules apply |
+//! | `succession`, `admission` | votes for a ledger's next epoch, and on who may submit |
+//! | `rules` | decides when newer rules apply |
 //! | `hand_over`, `reclaim` | gives up views under load; asks for the views of our own partitions back |
 //! | `oversight` | countersigns what one organisation sequences alone; proves forks; takes over from lost replicas |
 //! | `extract` | lets a hidden member follow and change the system ledger without a replica |

@@ -1,4 +1,4 @@
-//! The registry of the replicas that run on this node, by ledger and by cluster.
+//! This module is the registry of the replicas that run on this node, by ledger and by cluster.
 
 use crate::events::EventSender;
 use crate::replica::ReplicaHandle;

@@ -6,7 +6,8 @@
 //! | `partners`, `gateways` | derives whom a member links to, and which nodes serve and follow a ledger |
 //! | `router`, `services` | passes on what peers send; knows who answers each kind of call |
 //! | `disclosure` | withholds calls that would reveal hidden members |
-//! | `pings`, `contacts`, `round_trips` | finds out which peers respond, how their clocks differ, and how far away they are |
+//! | `pings`, `contacts` | finds out which peers respond, and how their clocks differ |
+//! | `round_trips` | measures how far away each peer is |
 //! | `presence` | knows which of our own nodes run, and which serve clients |
 //! | `probes` | measures the load of this node and of others |
 

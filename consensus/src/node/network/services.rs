@@ -1,4 +1,4 @@
-//! The registry of handlers for other nodes' calls, whichever layer of the node they belong to.
+//! This module is the registry of handlers for other nodes' calls, whichever layer of the node they belong to.
 
 use bytes::Bytes;
 use parking_lot::RwLock;

@@ -1,4 +1,4 @@
-//! One HTTP request for an operation, as its handler gets it from either the HTTP port or a login.
+//! A `Call` is one request for an operation, as its handler receives it from the HTTP port or after a login.
 
 use super::query::pairs;
 use super::route::About;
@@ -56,10 +56,10 @@ pub(crate) enum Way {
     Login(Arc<Login>),
 }
 
-/// What the requests to one socket of the HTTP port share.
+/// The state that all requests to one socket of the HTTP port share.
 pub(crate) struct Port {
     pub metrics: PrometheusHandle,
-    /// What all requests must show, except probes and scrapes.
+    /// The token that all requests must present, except probes and scrapes.
     pub token: Option<Token>,
     /// A permit for each stream of events.
     pub streams: Arc<Semaphore>,
@@ -71,7 +71,7 @@ impl Port {
     pub const CONNECTIONS_MAX: usize = 64;
 }
 
-/// What the requests on one connection of a logged-in command share.
+/// The state that the requests on one connection of a logged-in command share.
 pub(crate) struct Login {
     /// The connection's share of the memory for requests, which it has like any Kafka client.
     pub share: Share,

@@ -1,4 +1,5 @@
-//! Commands that change something, and the function that authorises and audits them for all three ways in.
+//! This module defines the commands that change something, and the function that authorises and audits them. The HTTP
+//! port, users who have logged in and the web page all use that function.
 
 use super::{Needs, Operation};
 use serde::Serialize;

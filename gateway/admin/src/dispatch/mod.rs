@@ -1,4 +1,4 @@
-//! The dispatcher, which authorises, audits and runs the [operations](crate::operations).
+//! The dispatcher authorises, audits and runs the [operations](crate::operations).
 //!
 //! ```text
 //! the HTTP port ----------+

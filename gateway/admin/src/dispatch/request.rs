@@ -1,4 +1,4 @@
-//! How the command line turns an operation into an HTTP request, so that it never spells out a path.
+//! The command line uses this module to turn an operation into an HTTP request, so that it never spells out a path.
 
 use super::Operation;
 use axum::http::Method;
@@ -18,7 +18,7 @@ pub trait Request: Operation {
 
 /// A request that is answered in JSON.
 pub trait Question: Request {
-    /// What the node answers.
+    /// The type of the node's response.
     type Answer: Serialize + DeserializeOwned;
 }
 

@@ -1,4 +1,4 @@
-//! What the table says about an operation: where it is served, and which permission it needs.
+//! A route is an operation's row in the table: it says where the operation is served, and which permission it needs.
 
 use waybill_broker::access::Session;
 use waybill_consensus::node::Awaited;

@@ -1,4 +1,4 @@
-//! The interface through which the HTTP port shows the read-only web page.
+//! This module defines the interface through which the HTTP port shows the read-only web page.
 //!
 //! The page's crate depends on this one for the operators' commands, so the port cannot call it directly.
 

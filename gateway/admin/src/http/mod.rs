@@ -1,4 +1,4 @@
-//! The way in at a node's HTTP port, which serves probes, metrics, events and the operators' commands.
+//! This module is a node's HTTP port, which serves probes, metrics, events and the operators' commands.
 //!
 //! The port is for the organisation's own operators and knows no users. It listens on loopback unless configured
 //! otherwise, and may demand a [`Token`]. A request that passes those checks may do everything.
@@ -92,7 +92,7 @@ pub fn serve(
     server.start(vec![socket], handler, tasks);
 }
 
-/// Returns all that the HTTP port serves apart from the read-only web page, with one route for each path.
+/// Returns every route of the HTTP port apart from the read-only web page, with one route for each path.
 pub fn routes() -> Vec<Route> {
     let at_port = table::routes().filter(Route::is_at_port);
     at_port.flat_map(|route| route.paths().map(move |path| route.only_at(path))).collect()

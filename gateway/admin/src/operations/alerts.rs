@@ -1,4 +1,4 @@
-//! Alerts, for `waybill alerts`: who sees them, listing them, and marking one as expected.
+//! This module serves `waybill alerts`: it decides who sees an alert, lists alerts, and marks one as expected.
 
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request};
 use crate::reply::{Refused, Reply, text, typed};

@@ -1,4 +1,4 @@
-//! The routes behind `waybill audit`.
+//! This module serves the routes behind `waybill audit`.
 //!
 //! - `/v1/audit/TOPIC?partition=P&from=O&to=O&since=T&until=T&organisation=O&group=G&format=json` lists a topic's
 //!   deliveries.

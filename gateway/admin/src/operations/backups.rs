@@ -1,4 +1,4 @@
-//! The routes behind `waybill backup` and `waybill restore --confirm`.
+//! This module serves the routes behind `waybill backup` and `waybill restore --confirm`.
 
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Request};
 use crate::reply::{Refused, Reply, text, typed};

@@ -1,4 +1,4 @@
-//! The routes behind `waybill org card`, which shows who the organisations are.
+//! This module serves the routes behind `waybill org card`, which shows who the organisations are.
 //!
 //! `GET /v1/cards` lists their cards, and `POST` publishes our own.
 

@@ -1,4 +1,4 @@
-//! Installing, listing and removing contracts, for `waybill contract`.
+//! This module installs, lists and removes contracts, for `waybill contract`.
 
 use crate::dispatch::query::only_format;
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request};

@@ -1,4 +1,4 @@
-//! The routes behind `waybill delivery`, which deals with batches that were not served.
+//! This module serves the routes behind `waybill delivery`, which deals with batches that were not served.
 //!
 //! `POST /v1/delivery` answers a reader's claim, or chooses whether our consumers skip claimed batches.
 //! `GET /v1/delivery/TOPIC` shows the deadline, that choice and the claims.

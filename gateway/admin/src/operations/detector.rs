@@ -1,4 +1,4 @@
-//! The route `/v1/detector`, which shows the state of the anomaly detector.
+//! The route `/v1/detector` shows the state of the anomaly detector.
 //!
 //! It lists the series that the detector follows, with their usual ranges for the current hour.
 

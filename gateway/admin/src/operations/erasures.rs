@@ -1,4 +1,4 @@
-//! The routes behind `waybill payload erase`.
+//! This module serves the routes behind `waybill payload erase`.
 //!
 //! `/v1/erasures` erases records, and `/v1/erasures/TOPIC?format=json` lists a topic's erasures for `--status`.
 

@@ -1,4 +1,4 @@
-//! The route `/events`, which streams the organisation's events as server-sent events.
+//! The route `/events` streams the organisation's events as server-sent events.
 //!
 //! Its query is `topic=NAME&type=TYPE&from=start`. A stream has no queue, only a position in the event log, so a slow
 //! reader costs no memory and delays no one.

@@ -1,4 +1,4 @@
-//! Listing and changing what we expect of topics, for `waybill feed`.
+//! This module lists and changes what we expect of topics, for `waybill feed`.
 
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Question, Request, with_fields};
 use crate::feeds::Feed;
@@ -36,10 +36,10 @@ pub struct FeedCommand {
 /// Why a [`FeedCommand`] has failed. Its text is for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum FeedError {
-    /// The operator's mistake.
+    /// The operator has named a topic that this node does not know.
     #[error(transparent)]
     UnknownTopic(#[from] UnknownTopic),
-    /// The operator's mistake.
+    /// The expectation is not a valid schedule.
     #[error(transparent)]
     Schedule(#[from] ScheduleError),
     /// The manifests of files have no headers.
@@ -51,7 +51,7 @@ pub enum FeedError {
     /// The organisation's ledger has no room.
     #[error("the organisation has reached its limit of groups and topics with settings of its own")]
     TooMany,
-    /// It may still take effect.
+    /// The organisation's ledger did not answer. The change may still take effect.
     #[error("the organisation's ledger does not answer: start most of our nodes, and try again")]
     Unavailable,
 }

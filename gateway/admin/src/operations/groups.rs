@@ -1,4 +1,4 @@
-//! The requests that `waybill group` sends.
+//! This module serves the requests that `waybill group` sends.
 //!
 //! Any node can describe groups, as the web page does. Only the coordinator can change them.
 

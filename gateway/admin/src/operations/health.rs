@@ -1,4 +1,4 @@
-//! The probes `/livez` and `/readyz`, and what `waybill status` shows.
+//! This module serves the probes `/livez` and `/readyz`, and what `waybill status` shows.
 
 use crate::dispatch::{Call, Question, Request};
 use crate::reply::{Refused, Reply, text};

@@ -1,4 +1,4 @@
-//! Holds on partners, for `waybill hold`: placing, ending and listing them.
+//! This module places, ends and lists holds on partners, for `waybill hold`.
 
 use crate::dispatch::query::only_format;
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request, with_fields};
@@ -160,7 +160,7 @@ fn rows(ledgers: &Ledgers) -> Result<Vec<Row>, StoreError> {
 
 fn as_text(rows: &[Row]) -> String {
     if rows.is_empty() {
-        // Scripts take this exact line for the all-clear.
+        // Scripts rely on this exact line to mean that no partner is on hold.
         return "no partner is held\n".into();
     }
     let columns = Columns([

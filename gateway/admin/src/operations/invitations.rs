@@ -1,4 +1,4 @@
-//! The commands that issue and withdraw invitations to the network.
+//! These commands issue and withdraw invitations to the network.
 //!
 //! The command line or the web page generates the secret code. The command carries only the code's public key.
 

@@ -1,4 +1,4 @@
-//! The changes for which the web page stands in for Kafka's admin tools: topics, groups, passwords and ACLs.
+//! With these operations the web page changes topics, groups, passwords and ACLs, as Kafka's admin tools do.
 
 use crate::dispatch::{AdminCommand, Applying, Authorised};
 use waybill_broker::audit::Change;

@@ -1,4 +1,4 @@
-//! The requests that `waybill s3 key` sends.
+//! This module serves the requests that `waybill s3 key` sends.
 //!
 //! Users manage their own access keys. They may also manage the keys of any user whose password they could change.
 

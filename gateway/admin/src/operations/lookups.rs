@@ -18,7 +18,7 @@ pub struct UnknownTopic(pub String);
 pub struct UnknownPartition {
     /// The topic, as it was named.
     pub topic: String,
-    /// The partition.
+    /// The partition's index, as the operator gave it.
     pub index: i32,
 }
 

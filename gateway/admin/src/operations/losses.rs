@@ -1,4 +1,4 @@
-//! The routes behind `waybill payload lost`.
+//! This module serves the routes behind `waybill payload lost`.
 //!
 //! `/v1/losses?format=json` lists lost batches. A `POST` to the same path gives them up, for `--skip`.
 

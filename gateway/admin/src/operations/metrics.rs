@@ -1,4 +1,4 @@
-//! The route `/metrics`, in Prometheus's text format.
+//! The route `/metrics` serves the node's metrics in Prometheus's text format.
 //!
 //! It combines what the process has recorded with gauges that are read from the node's state at the time of the
 //! request.

@@ -1,4 +1,4 @@
-//! Everything that an operator or a user can ask of a node, with one module for each subject.
+//! The operations are everything that an operator or a user can ask of a node. Each subject has its own module.
 //!
 //! An operation is a type, which the command line or the web page fills in, and a row in the [`table`], which says
 //! where it is served, which permission it needs and which handler answers it. To add an operation:

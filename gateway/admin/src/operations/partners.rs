@@ -1,4 +1,4 @@
-//! Partners, for `waybill partner`: listing them, accepting and declining what they grant us, and their budgets.
+//! This module serves `waybill partner`: it lists partners, accepts or declines their grants, and sets their budgets.
 
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Question, Request, with_fields};
 use crate::partners::Partner;

@@ -1,4 +1,4 @@
-//! The request that `waybill password` sends.
+//! This module serves the request that `waybill password` sends.
 //!
 //! It needs the same permissions as Kafka's AlterUserScramCredentials.
 

@@ -1,4 +1,4 @@
-//! Listing, releasing and rejecting the batches that a contract quarantines.
+//! This module lists, releases and rejects the batches that a contract has quarantined.
 
 use crate::dispatch::query::only_format;
 use crate::dispatch::{
@@ -184,7 +184,7 @@ pub(super) async fn quarantined(call: Call) -> Reply {
 
 fn as_text(quarantined: &[Quarantined]) -> String {
     if quarantined.is_empty() {
-        // Scripts take this exact line for the all-clear.
+        // Scripts rely on this exact line to mean that nothing is quarantined.
         return "nothing is held\n".into();
     }
     let columns = Columns([

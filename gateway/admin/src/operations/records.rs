@@ -1,4 +1,4 @@
-//! The requests that `waybill topic produce` and `consume` send.
+//! This module serves the requests that `waybill topic produce` and `consume` send.
 //!
 //! Records travel as Kafka's batches, [packed](super::files::pack) behind the JSON. The node keeps no state between
 //! requests, so a command can repeat a request at any node. Producers are idempotent.
@@ -99,7 +99,7 @@ impl Question for WriteBatches {
     type Answer = Written;
 }
 
-/// The head of [`WriteBatches`].
+/// The JSON that precedes the batches in the body of [`WriteBatches`].
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Write {

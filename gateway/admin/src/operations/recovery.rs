@@ -1,4 +1,4 @@
-//! The commands that `waybill recover` sends to a running node.
+//! This module serves the commands that `waybill recover` sends to a running node.
 
 use crate::dispatch::{AdminCommand, Applying, Authorised};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The request that runs one step of a search, for `waybill find` and for `--key` in other commands.
+//! This request runs one step of a search, for `waybill find` and for `--key` in other commands.
 
 use crate::dispatch::{Call, Question};
 use crate::reply::Refused;

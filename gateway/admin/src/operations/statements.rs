@@ -1,4 +1,4 @@
-//! The route that exports a monthly statement: `/v1/statement?partner=ORG&month=2027-01`.
+//! The route `/v1/statement?partner=ORG&month=2027-01` exports a monthly statement.
 //!
 //! A statement has several files, so the response is a series of pieces. Each piece is a file's name and that file's
 //! next bytes, both prefixed with their length as a `u32`.

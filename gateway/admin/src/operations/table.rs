@@ -1,5 +1,5 @@
-//! The table of all operations. Each row has a request's type, its route with the permission that a user needs, and
-//! its handler.
+//! This module is the table of all operations. Each row has a request's type, its route with the permission that a user
+//! needs, and its handler.
 //!
 //! | handler | what it is |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! The requests that `waybill topic` sends, except those for [records](super::records).
+//! This module serves the requests that `waybill topic` sends, except those for [records](super::records).
 //!
 //! They show what the web page shows. Changes need the same permissions as the equivalent Kafka requests.
 

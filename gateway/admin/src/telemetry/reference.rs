@@ -1,4 +1,4 @@
-//! The catalogue of metrics, with their types and help texts.
+//! This module is the catalogue of metrics, with their types and help texts.
 //!
 //! It is read from `docs/reference/metrics.md`, so that the manual and `# HELP` cannot differ.
 

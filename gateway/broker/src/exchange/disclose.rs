@@ -3,8 +3,8 @@
 //!
 //! | the batch | what it needs | where it comes from |
 //! |---|---|---|
-//! | one that we have [sent or signed for](waybill_node::own_batches) | only that none of it is erased | our own nodes |
-//! | any other, or one that we have lost | everything that a fetch needs: the grant, no hold, and the contract's consent | its sender |
+//! | one that we have [sent or signed for](waybill_node::own_batches) | only that none of it is erased | our nodes |
+//! | any other, or one that we have lost | as for a fetch: the grant, no hold, the contract's consent | its sender |
 
 use super::Exchange;
 use super::deliver::{internal, may_fetch, servable, without_padding};
@@ -86,10 +86,11 @@ pub async fn own_openings(
     Ok(offsets.iter().take_while(|offset| **offset < end).map(|offset| openings.remove(offset)).collect())
 }
 
-/// Our own copy of each of these [entries](own_batches::pages) of one ledger, which must fit into memory
-/// [together](at_once). `None` for a batch that we have neither sent nor signed for, that our nodes no longer have,
-/// that has erased records, or that is a piece of a file other than its manifest. It asks no partner, and signs for
-/// nothing.
+/// Returns our own copy of each of these [entries](own_batches::pages), which must be of one ledger and fit into memory
+/// [together](at_once). It asks no partner, and signs for nothing.
+///
+/// An item is `None` for a batch that we have neither sent nor signed for, that our nodes no longer have, that has
+/// erased records, or that is a piece of a file other than its manifest.
 pub async fn own_copies(
     exchange: &Exchange,
     entries: &[Arc<BatchEntry>],

@@ -9,15 +9,15 @@ use waybill_types::{Offset, codec_enum, codec_struct};
 /// How far a file has come. Sinks store the variants' codes on disk, so the codes must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// It will be tried again.
+    /// The file will be tried again.
     Waiting,
-    /// It is left out.
+    /// The file is left out.
     Skipped,
-    /// It is in its topic.
+    /// The file is in its topic.
     Sent,
-    /// It has appeared in a sink.
+    /// The file has appeared in a sink.
     Written,
-    /// A topic or a sink does not take it.
+    /// A topic or a sink has refused the file.
     Refused,
 }
 codec_enum!(Stage { 1 => Waiting, 2 => Skipped, 3 => Sent, 4 => Written, 5 => Refused });

@@ -1,7 +1,7 @@
 //! This module lets members of share groups (KIP-932) get and acknowledge records.
 //!
 //! ```text
-//! ShareFetch at any gateway -> the coordinator locks offsets, by its ledger's entries -> the gateway reads their batches
+//! ShareFetch at any gateway -> the coordinator locks offsets, using its ledger -> the gateway reads their batches
 //! acknowledgements          -> the coordinator -> the organisation's ledger -> confirmed
 //! ```
 //!

@@ -213,8 +213,8 @@ fn is_known(timestamp: i64, version: i16) -> bool {
     }
 }
 
-/// The offset and timestamp of the first record at or after the time. Searches from the batch at `first` onwards, since
-/// that batch may have lost its records.
+/// Returns the offset and timestamp of the first record at or after the time. The search starts with the batch at
+/// `first` and continues through later ones, since that batch may have lost its records.
 async fn locate_from(
     exchange: &Exchange,
     partition: &Partition,

@@ -1,9 +1,9 @@
-//! OffsetCommit 2 to 10 and OffsetFetch 1 to 10. Offsets are stored on the organisation's own ledger before the
-//! response is sent. They then go to the partitions' ledgers as batched `Commit` entries
-//! ([`waybill_broker::groups::commits`]).
+//! This module serves OffsetCommit, versions 2 to 10, and OffsetFetch, versions 1 to 10. Offsets are stored on the
+//! organisation's own ledger before the response is sent. They then go to the partitions' ledgers as batched `Commit`
+//! entries ([`waybill_broker::groups::commits`]).
 //!
-//! Version 10 has topic ids in place of names. Each of a topic's names has its own id, so an id stands for the name
-//! that its client used.
+//! Version 10 has topic ids in place of names. Each of a topic's names has its own id, so an id still tells us which
+//! name the client used.
 
 use crate::api::groups::code;
 use crate::api::together::partitions_once;

@@ -2,10 +2,10 @@
 //!
 //! | worker | runs for | ends when |
 //! |---|---|---|
-//! | [`reconciling`](crate::reconcile) | each partition that the node knows of, even without a replica | nothing is left of a deleted partition |
+//! | [`reconciling`](crate::reconcile) | each known partition, even without a replica | it is deleted and cleaned up |
 //! | [`claims`] | each replica | the replica stops or halts |
 //! | [`checking`](payloads) | each replica of a topic with a contract | the replica stops or halts |
-//! | [`contracts`](upkeep) | each replica with a contract, or with batches in quarantine | the replica has neither, or stops |
+//! | [`contracts`](upkeep) | each replica with a contract or quarantined batches | the replica has neither, or stops |
 //!
 //! The first three workers need the connector in this process.
 //!

@@ -3,7 +3,7 @@
 //! | our part in the topic | a receipt |
 //! |---|---|
 //! | we follow its ledger | is submitted by our replica |
-//! | our grant has been revoked, or we have declined the topic | goes to a replica in a [call](Node::submit_late_receipt) |
+//! | our grant is revoked, or we have declined the topic | goes to a replica in a [call](Node::submit_late_receipt) |
 //! | the topic is deleted, or its owner or we have left the network | is given up, with an alert |
 
 use crate::ledgers::submit_when_ready;

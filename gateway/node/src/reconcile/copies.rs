@@ -1,7 +1,9 @@
-//! Gives this node every partner's batch that its organisation [should have](crate::wanted): from another of our nodes
-//! or, where we pull ahead, from its sender again. Nothing is pulled that we have not signed for.
+//! Gets the partners' batches that the organisation [should have](crate::wanted) and that this node lacks. A batch
+//! comes from another of our nodes or, where we pull ahead, from its sender again. Nothing is pulled that we have not
+//! signed for.
 //!
-//! One [lane](super::lane) follows our receipts. A batch that they have passed over waits there until one covers it.
+//! One [lane](super::lane) follows our receipts. A batch that the receipts have skipped waits in the lane until a
+//! receipt covers it.
 
 use super::fill::page;
 use super::lane::{Attempt, Kind, Lane, OpenReason, Outcome};

@@ -13,7 +13,7 @@
 //! | `drops` | removes dropped files |
 //! | `declined` | removes partners' batches in the topics that an operator has dropped |
 //! | `erasures` | destroys erased payloads, and confirms that |
-//! | `orphans` | removes payloads that were proposed but can never be sequenced, or that arrived after their batch had gone |
+//! | `orphans` | removes proposed payloads that can never be sequenced, and those that arrived after their batch went |
 //! | `scrub` | slowly compares everything again, to catch what the other steps have missed |
 //!
 //! | module | holds |

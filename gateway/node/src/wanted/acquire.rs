@@ -19,7 +19,7 @@ use waybill_types::OrgId;
 pub(crate) struct Turns(Mutex<HashMap<OrgId, Arc<Semaphore>>>);
 
 impl Turns {
-    /// How many pages may be under way from one organisation.
+    /// The most pages that may be pulled from one organisation at a time, over all partitions.
     pub const PAGES_PER_SENDER: usize = 4;
 
     fn at(&self, org: &OrgId) -> Arc<Semaphore> {

@@ -1,4 +1,5 @@
-//! The rule that says whether a node should hold a batch. It reads nothing, so that a table can test it.
+//! This module holds the rule that says whether a node should hold a batch. It reads nothing, so that a table can test
+//! it.
 
 /// How a batch has come to be the organisation's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,7 +1,7 @@
 //! Carries the network's changes between two nodes that have no link, because one of them does not know the other yet.
 //!
 //! ```text
-//! caller: its proof  ->  answerer: its proof, and what it knows  ->  caller: what it knows  ->  answerer: what came of that
+//! caller: its proof -> answerer: its proof, and what it knows -> caller: what it knows -> answerer: the outcome
 //! ```
 //! A successor calls the core's nodes. A node that cannot reach the system ledger's replicas calls their addresses,
 //! where a successor may be running by now. That is necessary because the successor cannot call a node without an

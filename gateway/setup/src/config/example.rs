@@ -1,5 +1,5 @@
-//! The commented configuration files that `waybill config example` prints. The reference of settings is generated from
-//! them, so their lines have fixed forms:
+//! This module holds the commented configuration files that `waybill config example` prints. The reference of settings
+//! is generated from them, so their lines have fixed forms:
 //!
 //! | A line that begins with | Is |
 //! |---|---|

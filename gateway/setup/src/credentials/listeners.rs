@@ -1,4 +1,4 @@
-//! A CA for the listeners that clients connect to, for organisations without a CA of their own.
+//! This module provides a CA for the listeners that clients connect to, for organisations without a CA of their own.
 //!
 //! It is separate from the CA in the organisation's root: a client that trusts it trusts only these listeners, and no
 //! node accepts its certificates on a link. All nodes of the organisation have its key. Each node issues its own

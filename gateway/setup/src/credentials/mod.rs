@@ -2,10 +2,11 @@
 //!
 //! | Holder | Credential | Purpose |
 //! |---|---|---|
-//! | An organisation's [`Root`], in a directory that is connected only when it is needed | An Ed25519 key, and a CA | Certifies the organisation's nodes, and signs for it in a network |
+//! | An organisation's [`Root`], connected only when needed | An Ed25519 key | Signs for the organisation |
+//! | | A CA | Certifies the organisation's nodes |
 //! | A node ([`NodeKeys`]), which creates its keys on its own machine | An Ed25519 key | Signs votes and envelopes |
 //! | | A TLS key, certified by the root's CA | Authenticates links to other nodes |
-//! | All nodes of an organisation that has no other CA | The [CA of their listeners](listeners) | Issues the certificates that clients see |
+//! | All nodes, if there is no other CA | A [listeners' CA](listeners) | Issues the certificates that clients see |
 //!
 //! The private keys of roots and nodes never leave their machine: a node sends its [`Request`] to the root, and gets a
 //! certificate back. The key files may be [encrypted](key_file).

@@ -1,4 +1,5 @@
-//! An organisation's root, which can stay offline, and the request by which a node asks the root to admit it.
+//! This module implements an organisation's root, which can stay offline, and the request by which a node asks the root
+//! to admit it.
 
 use super::{Authority, CredentialsError, NodeKeys, SigningKey, TlsKey, file_error, load_key_pair, write_private};
 use bytes::Bytes;

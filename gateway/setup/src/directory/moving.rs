@@ -5,7 +5,8 @@
 //! place before it appears in the new one:
 //!
 //! ```text
-//! link or copy all into TO/.moving -> rename FROM/ENTRY to ENTRY.moved -> move all into TO, that entry last -> empty FROM
+//! link or copy all into TO/.moving -> rename FROM/ENTRY to ENTRY.moved
+//!     -> move all into TO, that entry last -> empty FROM
 //! ```
 //! If any step is interrupted, repeating the same call finishes the move.
 

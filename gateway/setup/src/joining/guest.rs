@@ -1,4 +1,4 @@
-//! The guest's side of an invitation, which turns a code into a node's directory.
+//! This module is the guest's side of an invitation, which turns a code into a node's directory.
 //!
 //! The guest's only state is its keys, so it may be interrupted at any point and started again.
 

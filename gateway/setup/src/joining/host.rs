@@ -1,4 +1,5 @@
-//! The inviter's side of an invitation, which answers a guest and proposes the network change that admits it.
+//! This module is the inviter's side of an invitation, which answers a guest and proposes the network change that
+//! admits it.
 
 use super::genesis::Current;
 use super::wire::{self, GUEST_BYTES_MAX};

@@ -1,4 +1,4 @@
-//! The TLS connection and the message frames between a guest and its inviter.
+//! This module defines the TLS connection and the message frames between a guest and its inviter.
 //!
 //! The TLS certificate authenticates nothing: the inviter generates a throw-away one, and the guest accepts any. Both
 //! sides prove their identity inside the session instead. A renewed certificate or a wrong clock therefore cannot break

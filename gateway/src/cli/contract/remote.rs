@@ -1,5 +1,5 @@
-//! The subcommands of `waybill contract` that talk to a node: they install, list and remove contracts, and handle
-//! quarantined batches.
+//! These are the subcommands of `waybill contract` that talk to a node: they install, list and remove contracts, and
+//! handle quarantined batches.
 
 use crate::cli::client::{Preferred, fetch_report, send};
 use crate::cli::payload::offsets;

@@ -1,5 +1,5 @@
-//! The client of commands that act as a user. It logs in on a Kafka listener, and then sends the requests of
-//! [`waybill_admin::operations`].
+//! This module is the client for commands that act as a user. It logs in on a Kafka listener, and then sends the
+//! requests of [`waybill_admin::operations`].
 
 mod config;
 mod login;

@@ -1,4 +1,4 @@
-//! The errors of the page's actions.
+//! This module defines the errors of the page's actions.
 
 use crate::request::NotANumber;
 use std::error::Error;

@@ -1,4 +1,4 @@
-//! The forms that replace Kafka's admin tools for topics, groups, passwords and ACLs.
+//! These forms replace Kafka's admin tools for topics, groups, passwords and ACLs.
 
 use super::{
     ADD_PARTITIONS, ActionError, CONFIGURE_TOPIC, CREATE_ACL, CREATE_TOPIC, DELETE_ACL, DELETE_GROUP, DELETE_TOPIC,

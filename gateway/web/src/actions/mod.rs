@@ -1,5 +1,5 @@
-//! What the buttons do. Each gives an [`AdminCommand`] to the dispatcher, which checks the permission: hiding a button
-//! protects nothing.
+//! This module performs the actions behind the page's buttons. Each action gives an [`AdminCommand`] to the dispatcher,
+//! which checks the permission, because hiding a button protects nothing.
 
 mod error;
 mod kafka;

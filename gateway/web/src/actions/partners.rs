@@ -1,4 +1,4 @@
-//! The forms with which super users decide on partners' access, acceptance, holds and invitations.
+//! With these forms, super users decide on partners' access, acceptance, holds and invitations.
 
 use super::{APPROVE, ActionError, Done, HOLD, RELEASE, SHARE, UNSHARE, execute};
 use crate::request::Fields;

@@ -1,4 +1,4 @@
-//! The parts of a receipt's stories that a certificate shows.
+//! This module collects the parts of a receipt's stories that a certificate shows.
 //!
 //! There is one entry for each batch, and its content is cut to fit on a sheet of paper.
 

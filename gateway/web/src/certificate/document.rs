@@ -1,4 +1,4 @@
-//! The HTML documents of a certificate and of the stand-alone checker.
+//! This module renders the HTML documents of a certificate and of the stand-alone checker.
 //!
 //! Both embed the same script and style, and neither loads anything from elsewhere.
 

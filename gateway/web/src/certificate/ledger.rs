@@ -1,4 +1,4 @@
-//! The part of a certificate that states offsets, times and witnesses.
+//! This module renders the part of a certificate that states offsets, times and witnesses.
 //!
 //! These facts rest on the ledger, so only `waybill receipt verify` checks them. A browser does not.
 

@@ -1,4 +1,4 @@
-//! Delivery certificates, and the checker that verifies them in a browser.
+//! This module makes delivery certificates, and the checker that verifies them in a browser.
 //!
 //! A certificate is one HTML page that contains a receipt and says in words what the receipt proves.
 //!

@@ -1,4 +1,4 @@
-//! The part of a certificate that says who signed for what, in words for non-engineers.
+//! This module renders the part of a certificate that says who signed for what, in words for non-engineers.
 //!
 //! `assets/view.js` renders the same text from the bytes that a browser has verified, and reports any difference from
 //! the page. Change both together.

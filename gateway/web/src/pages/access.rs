@@ -1,4 +1,4 @@
-//! The page that shows what partners may do with our topics, and what we may do with theirs.
+//! This page shows what partners may do with our topics, and what we may do with theirs.
 
 use super::grants::{self, end};
 use super::users::permission;

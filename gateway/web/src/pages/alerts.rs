@@ -1,4 +1,4 @@
-//! The page that lists alerts with their evidence.
+//! This page lists alerts with their evidence.
 
 use super::{Page, Unavailable, Visit, holds};
 use crate::actions::EXPECT;

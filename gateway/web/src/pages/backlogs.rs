@@ -1,4 +1,4 @@
-//! The page that shows what partners have not pulled yet, and what our groups have not read yet.
+//! This page shows what partners have not pulled yet, and what our groups have not read yet.
 
 use super::{Page, Visit};
 use crate::pages::lists::{List, search};

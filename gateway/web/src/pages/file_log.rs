@@ -1,4 +1,4 @@
-//! The page that shows what has happened to a topic's files, as `waybill file log` does.
+//! This page shows what has happened to a topic's files, as `waybill file log` does.
 
 use super::files::{download_button, receipt_link, unavailable};
 use super::{Page, Unavailable, Visit};

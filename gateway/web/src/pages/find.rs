@@ -1,4 +1,4 @@
-//! The page that searches all partitions of a topic, for signed-in users with `Read`.
+//! This page searches all partitions of a topic, for signed-in users with `Read`.
 //!
 //! Each request runs one step of the search, and links to the next.
 

@@ -1,4 +1,4 @@
-//! The page of one group, which shows its members and its lag in each partition.
+//! This page shows one group's members, and its lag in each partition.
 
 use super::groups::{kind, state};
 use super::{Page, Unavailable, Visit, backlogs};

@@ -1,4 +1,4 @@
-//! The page that lists consumer groups and share groups.
+//! This page lists consumer groups and share groups.
 
 use super::{Page, Visit, backlogs};
 use crate::pages::lists::{List, search};

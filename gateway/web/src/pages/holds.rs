@@ -1,4 +1,4 @@
-//! The page that lists holds on partners, and the batches that contracts have quarantined.
+//! This page lists holds on partners, and the batches that contracts have quarantined.
 
 use super::{Page, Visit, batches, topics};
 use crate::actions::{HOLD, RELEASE, REVOKE};

@@ -1,4 +1,4 @@
-//! The frame around every page's content, and the sign-in form.
+//! This module renders the frame around every page's content, and the sign-in form.
 
 use super::dropped;
 use super::widgets::{Tone, badge, number, text};

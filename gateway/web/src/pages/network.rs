@@ -1,4 +1,4 @@
-//! The page that lists the network's organisations and their nodes.
+//! This page lists the network's organisations and their nodes.
 
 use super::{Page, Unavailable, Visit, joining};
 use crate::pages::lists::{List, search};

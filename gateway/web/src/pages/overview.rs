@@ -1,4 +1,4 @@
-//! The start page, which shows what needs attention and with whom we exchange data.
+//! The start page shows what needs attention and with whom we exchange data.
 
 use super::{OpenDecisionCounts, Page, Visit, alerts, backlogs, joining, network, partners, unwritable};
 use crate::pages::widgets::{Tone, number, section, text};

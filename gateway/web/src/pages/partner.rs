@@ -1,4 +1,4 @@
-//! The page that shows the profile of one partner.
+//! This page shows the profile of one partner.
 
 use super::{Page, Unavailable, Visit};
 use crate::pages::lists::List;

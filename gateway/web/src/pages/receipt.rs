@@ -1,4 +1,4 @@
-//! The page that verifies a receipt against the genesis and explains it.
+//! This page verifies a receipt against the genesis and explains it.
 //!
 //! The receipt is either exported for one offset, or dropped on the page by the user.
 

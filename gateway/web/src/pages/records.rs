@@ -1,4 +1,4 @@
-//! The page that shows a partition's records to signed-in users with `Read`.
+//! This page shows a partition's records to signed-in users with `Read`.
 
 use super::{Page, Unavailable, Visit};
 use crate::Site;

@@ -1,4 +1,4 @@
-//! The page of one topic, with its partitions, deliveries, partners and settings.
+//! This page shows one topic, with its partitions, deliveries, partners and settings.
 
 use super::files::{self, Files};
 use super::{

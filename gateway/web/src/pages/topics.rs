@@ -1,4 +1,4 @@
-//! The page that lists topics, with the form that creates one.
+//! This page lists topics, with the form that creates one.
 
 use super::partitions::rate;
 use super::{Page, Visit};

@@ -1,4 +1,4 @@
-//! The page that lists the organisation's ACLs and its users with passwords.
+//! This page lists the organisation's ACLs and its users with passwords.
 
 use super::{Page, Unavailable, Visit};
 use crate::actions::{CREATE_ACL, DELETE_ACL, DELETE_USER, SET_PASSWORD};

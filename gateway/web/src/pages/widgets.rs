@@ -1,4 +1,4 @@
-//! Small pieces of markup that the pages share, such as badges, links, forms and dates.
+//! This module holds small pieces of markup that the pages share, such as badges, links, forms and dates.
 
 use super::Visit;
 use crate::request::link;

@@ -1,22 +1,22 @@
-//! Receipts: files that prove what happened to offsets, and verify offline against the genesis alone.
+//! A receipt is a file that proves what happened to offsets, and verifies offline against the genesis alone.
 //!
 //! `docs/reference/receipt-format.md` specifies all formats, and `compat-tests/receipt/verify.py` is an independent
-//! implementation. Any change to what is accepted must be made in all three. The browser's checker, in
+//! implementation. Any change to what is accepted must be made in both of them and here. The browser's checker, in
 //! `gateway/web/src/certificate/assets`, parses formats 2 and 3 too.
 //!
 //! | format | holds | written by | read by |
 //! |---|---|---|---|
 //! | 1, text | one offset, with a Merkle path for each entry | [`export()`] | [`verify()`], [`stories`] |
 //! | 2, binary | any offsets of a topic, whose entries share their paths | [`export_bundle`] | [`stories`] |
-//! | 3, binary | the same with the batches: records, or a file's manifest | [`export_content`] | [`stories`], [`Stories::reading`] |
+//! | 3, binary | format 2 plus records or a file's manifest | [`export_content`] | [`stories`], [`Stories::reading`] |
 //!
 //! # The chain of trust
 //! Genesis -> system ledger's certificate -> topic's creation -> partition's replicas and first body -> cluster ->
 //! (certificate -> the next epoch's replicas ->) partition's certificate -> leaf -> envelope's signature by the actor's
-//! own key. Each key must also lead back to its organisation's root ([`keyring`](waybill_ledger::keyring)), whatever the ledgers
-//! say. A `Receive` with a root counts only with a path from the batch to it, so the content rests on the keys of
-//! sender and receiver alone. Checksums only distinguish a damaged file from a forged one. A verified receipt yields a
-//! [`Story`].
+//! own key. Each key must also lead back to its organisation's root ([`keyring`](waybill_ledger::keyring)), whatever
+//! the ledgers say. A `Receive` that signs a Merkle root of batches counts only with a path from the batch to that
+//! root, so the proof of the content depends only on the keys of sender and receiver. Checksums only distinguish a
+//! damaged file from a forged one. A verified receipt yields a [`Story`].
 //!
 //! # When a receipt changes
 //! Exporting twice gives the same bytes as long as the evidence is the same. New evidence for an offset adds an entry,

@@ -3,8 +3,10 @@
 //! The extract consists of the leaves that concern the member, each with its proof. It is updated as follows:
 //!
 //! ```text
-//! a node of the core lists those leaves, up to a checkpoint -> the member fetches those that it lacks, and checks their proofs
-//!     -> it checks that the checkpoint extends its last -> f + 1 organisations of the core sign that the list is complete
+//! a node of the core lists those leaves, up to a checkpoint
+//!     -> the member fetches those that it lacks, and checks their proofs
+//!     -> it checks that the checkpoint extends its last
+//!     -> f + 1 organisations of the core sign that the list is complete
 //! ```
 //! Inclusion proofs cannot reveal that a leaf, such as a revocation, was left out. The signatures can prove that later,
 //! so the member keeps them.

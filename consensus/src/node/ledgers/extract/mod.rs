@@ -2,7 +2,7 @@
 //!
 //! | service | request | answer |
 //! |---|---|---|
-//! | `Listing` | a `ListingWanted`, and whether to wait for news | a `Listing`, and the node's signature that it is complete |
+//! | `Listing` | a `ListingWanted`, and whether to wait for news | a `Listing`, which the node signs as complete |
 //! | `Leaves` | indices of leaves | the proofs of as many of these leaves as fit, from the first on |
 //! | `Complete` | the size of a tree | the node's signature that the caller's list for that tree is complete |
 //!

@@ -4,8 +4,8 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `offering` | as the sequencer: asks witnesses to countersign its checkpoints, and hands the countersignatures to the topic's parties |
-//! | `witness` | as another organisation: countersigns a checkpoint if it extends all that the witness has signed before |
+//! | `offering` | as the sequencer: gets checkpoints countersigned, and hands the signatures to the topic's parties |
+//! | `witness` | as another organisation: countersigns a checkpoint if it extends all that we have signed before |
 //! | `forks`, `doubt` | proves that two histories were signed, and stops the partition; finds where they diverge |
 //! | `unordered` | notices that the sequencer leaves out our entries |
 //! | `quorumless`, `takeover` | follows a ledger whose replicas are lost to its successor; becomes that successor |

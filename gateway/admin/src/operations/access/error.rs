@@ -1,4 +1,4 @@
-//! The errors of the commands that change grants, offers, requests and names.
+//! This module defines the errors of the commands that change grants, offers, requests and names.
 
 use waybill_ledger::full_name::FullName;
 use waybill_protocol::error::Failure;

@@ -1,4 +1,4 @@
-//! The routes for offers, requests and permissions between organisations.
+//! This module serves the routes for offers, requests and permissions between organisations.
 //!
 //! `/v1/access` serves `waybill access`, and `/v1/permissions/TOPIC?at=TIME&format=json` serves
 //! `waybill audit --permissions`.

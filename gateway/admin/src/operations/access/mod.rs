@@ -1,4 +1,4 @@
-//! The commands that grant, offer, request and approve access between organisations.
+//! These commands grant, offer, request and approve access between organisations.
 
 mod error;
 pub(super) mod listing;

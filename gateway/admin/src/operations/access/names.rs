@@ -1,4 +1,4 @@
-//! The commands that bind a name to a partner's topic, reserve it for our own, or free it.
+//! These commands bind a name to a partner's topic, reserve it for our own, or free it.
 
 use super::error::AccessError;
 use waybill_ledger::full_name::FullName;

@@ -1,4 +1,4 @@
-//! The file that `waybill apply` reads, and the code that applies it.
+//! This module defines the file that `waybill apply` reads, and applies it.
 //!
 //! The file declares partners, topics, grants, budgets, feeds, ACLs and quotas. It is compared with the node's current
 //! state, and the differences become steps.

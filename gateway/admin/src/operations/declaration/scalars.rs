@@ -1,4 +1,4 @@
-//! Deserialisers that turn unquoted TOML values into text.
+//! These deserialisers turn unquoted TOML values into text.
 //!
 //! People write numbers, flags, dates, and settings with dots in their names without quotes, and the file accepts them
 //! all.

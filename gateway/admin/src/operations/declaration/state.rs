@@ -1,4 +1,4 @@
-//! The node's side of `waybill apply`.
+//! This module is the node's side of `waybill apply`.
 //!
 //! The node reports its current state in the form of a file, and takes the steps of a plan one at a time.
 

@@ -1,4 +1,4 @@
-//! The requests about individual versions of files, and about their history.
+//! This module serves the requests about individual versions of files, and about their history.
 
 use super::reading::{row, version};
 use super::{FILES_AT_ONCE, Row, Version};
@@ -122,7 +122,7 @@ pub struct Rewrite {
     pub sink: Option<String>,
 }
 
-/// Has one sink write a version again, for the web page. Unlike [`Rewrite`], it needs no file's name.
+/// Asks one sink to write a version again, for the web page. Unlike [`Rewrite`], it needs no file's name.
 pub struct RewriteVersion {
     /// The file's topic.
     pub topic: String,

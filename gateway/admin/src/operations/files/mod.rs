@@ -1,10 +1,10 @@
-//! The requests of `waybill file`.
+//! This module serves the requests that `waybill file` sends.
 //!
 //! Small files go hundreds at a time, in a [`PutSmall`]. A larger file takes a [`Begin`], one or more [`Append`]s and a
 //! [`Complete`], all on one connection. A version of a file is named by the offset of its manifest.
 //!
-//! To keep an order across connections, a command stages files instead, with [`StageSmall`] or [`Stage`]. They appear
-//! when it sends [`Submit`] on the same connection.
+//! To keep files in order across several connections, a command stages files instead, with [`StageSmall`] or [`Stage`].
+//! Staged files appear in the topic when the command sends [`Submit`] on the same connection.
 
 pub(super) mod history;
 pub(super) mod reading;

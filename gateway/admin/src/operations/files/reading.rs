@@ -1,4 +1,4 @@
-//! The handlers that find, list, read and watch the files of a topic.
+//! These handlers find, list, read and watch the files of a topic.
 
 use super::{BYTES_AT_ONCE, FILES_AT_ONCE, Fate, Find, List, Listed, Read, ReadSmall, Row, Version, Watch, pack};
 use crate::dispatch::Call;

@@ -1,4 +1,4 @@
-//! The handlers that prepare a topic of files, upload files and remove them.
+//! These handlers prepare a topic of files, upload files and remove them.
 
 use super::{BYTES_AT_ONCE, Begin, Complete, Prepare, Prepared, Remove, Removed, Sent};
 use crate::dispatch::Call;

@@ -1,4 +1,4 @@
-//! The route `/v1/hidden-members`, which serves `waybill network hide-members`.
+//! The route `/v1/hidden-members` serves `waybill network hide-members`.
 //!
 //! `GET` explains what hiding the members would mean, and `POST` casts or withdraws our vote.
 

@@ -1,4 +1,4 @@
-//! The routes behind `waybill network limit`, which sets the limits of members.
+//! This module serves the routes behind `waybill network limit`, which sets the limits of members.
 //!
 //! `GET /v1/member-limits?format=json` lists the limits, and `POST` states how much our organisation allows a member.
 

@@ -1,4 +1,4 @@
-//! The route `/v1/network`, which lists the network's changes and accepts new ones.
+//! The route `/v1/network` lists the network's changes and accepts new ones.
 //!
 //! The submitter needs no authentication, since the organisations' roots have signed the changes.
 

@@ -1,4 +1,4 @@
-//! The route `/v1/proposals`, for changes of the network that still need signatures.
+//! The route `/v1/proposals` handles changes of the network that still need signatures.
 //!
 //! It serves `waybill approve`, `waybill role` and `waybill remove`.
 

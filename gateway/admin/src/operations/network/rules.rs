@@ -1,4 +1,4 @@
-//! The route `/v1/rules`, which serves `waybill network rules`.
+//! The route `/v1/rules` serves `waybill network rules`.
 //!
 //! It shows which rules the network follows and which nodes hold back newer ones. An operator can also leave nodes that
 //! are down out of the vote.

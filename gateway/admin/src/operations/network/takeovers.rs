@@ -1,4 +1,4 @@
-//! The routes behind `waybill network take-over` and `waybill network recreate`.
+//! This module serves the routes behind `waybill network take-over` and `waybill network recreate`.
 //!
 //! The command first gets the steps for the root to sign, and then posts the signed steps. `recreate` gets its step
 //! from a route of its own, but posts it to the same route as `take-over`.

@@ -1,4 +1,4 @@
-//! The route `/v1/unpulled/ORG`, which serves `waybill remove`.
+//! The route `/v1/unpulled/ORG` serves `waybill remove`.
 //!
 //! It lists the batches that would never arrive if the organisation left the network now.
 

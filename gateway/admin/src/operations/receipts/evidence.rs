@@ -1,4 +1,4 @@
-//! The routes that export receipts and proofs of forks.
+//! These routes export receipts and proofs of forks.
 //!
 //! - `/v1/receipts/TOPIC/PARTITION/OFFSET?format=1|2|auto` returns the receipt of one offset.
 //! - `/v1/receipts/TOPIC?partition=P&from=O&to=O&receiver=ORG` returns a bundle.
@@ -26,9 +26,9 @@ const SECTIONS_WAITING: usize = 2;
 pub struct OfOffset {
     /// The topic, by a name that the organisation's clients use.
     pub topic: String,
-    /// The partition.
+    /// The partition's index within the topic.
     pub partition: u32,
-    /// The offset.
+    /// The offset whose delivery the receipt is to prove.
     pub offset: Offset,
     /// The receipt's format: `1`, `2` or `auto`. A node of release 0.1 ignores it, and answers in format 1.
     pub format: String,
@@ -72,7 +72,7 @@ impl Request for OfRange {
 pub struct OfFork {
     /// The topic, by a name that the organisation's clients use.
     pub topic: String,
-    /// The partition.
+    /// The partition's index within the topic.
     pub partition: u32,
 }
 

@@ -1,7 +1,9 @@
-//! Receipts with content: of records, and of files. [`OfOffset`], [`OfRange`] and [`OfFork`] export evidence alone.
+//! This module exports receipts with content, for records and for files. [`OfOffset`], [`OfRange`] and [`OfFork`]
+//! export evidence alone.
 //!
-//! An export can fail after its first bytes. So a response is pieces of the receipt, each after its length as a `u32`,
-//! then a length of 0, and then an [`ExportOutcome`] in JSON.
+//! An export can fail after its first bytes have been sent, so the response ends with its outcome. It consists of
+//! pieces of the receipt, each prefixed with its length as a `u32`, then a length of 0, and then an [`ExportOutcome`]
+//! in JSON.
 
 pub(super) mod evidence;
 mod listed;

@@ -1,4 +1,4 @@
-//! What must hold for every row of the table, and for the requests that release 0.4 sends and understands.
+//! These tests check every row of the table, and the requests that release 0.4 sends and understands.
 
 use super::*;
 use crate::dispatch::{Format, Served};

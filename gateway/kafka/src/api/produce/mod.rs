@@ -378,7 +378,9 @@ async fn take(
     Ok(Box::new(QueuedBatch { publication, partition, after }))
 }
 
-/// Waits until the ledger knows a producer: see [`starts`](waybill_broker::exchange::starts).
+/// Holds back a producer's later batch until its first batch is on the ledger, and fails with a retriable error if that
+/// does not happen in time. [`starts`](waybill_broker::exchange::starts) explains why a later batch must not overtake
+/// the first.
 async fn await_first(
     partition: &Partition,
     mut fate: watch::Receiver<Fate>,

@@ -1,5 +1,5 @@
-//! Share groups (KIP-932). The state machine is [`waybill_groups::share`], and [`waybill_broker::shares`] takes
-//! requests to it.
+//! This module serves the requests of share groups (KIP-932). The state machine is [`waybill_groups::share`], and
+//! [`waybill_broker::shares`] forwards requests to it.
 
 pub mod acknowledge;
 pub mod fetch;
