@@ -17,7 +17,7 @@ const PAGE_BYTES_MAX: u64 = 32 << 20;
 /// The error of [`read_for_page`] for a batch that may well be valid.
 pub const TOO_LARGE_FOR_PAGE: &str = "a batch is too large for this page. Use `waybill receipt verify`";
 
-/// The [`ReadBatch`](waybill_receipts::receipt::ReadBatch) for Kafka's batches, in any codec.
+/// The `ReadBatch` for Kafka's batches, in any codec.
 pub fn read_for_receipt(batch: &Bytes) -> Result<Vec<Record>, String> {
     read(batch, ITEMS_MAX).map_err(|error| error.to_string())
 }
