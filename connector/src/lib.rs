@@ -2,6 +2,25 @@
 //!
 //! It runs beside the organisation's storage, serves the organisation's payloads to partners, and pulls theirs.
 //!
+//! # Terms
+//! | term | meaning |
+//! |---|---|
+//! | keep | to store a batch durably |
+//! | handover | a request that gives batches to another connector of our own organisation |
+//! | parcel | a batch in a handover, with its label, its `acks` and, if it is sealed, its key |
+//! | route | the kind of request that a path names, such as `Parcels` from a gateway or `Copies` from a connector |
+//! | taker | another node of our organisation that stores copies of our batches |
+//! | label | a note stored with a payload: its ledger, and its offsets or the node that proposed it |
+//! | proposal | the right to submit the entry for a stored payload; unrelated to PBFT's proposals |
+//! | park, claim | to hold a proposal open after a handover; to take it when the gateway asks for sequencing |
+//! | permit | our own node's proof that a reader may have a batch |
+//! | holder | the node that stored a payload first, or that has taken over that node's payloads |
+//! | recipe | the record from which a batch *in place* is rebuilt out of its original file, instead of being stored |
+//! | flight | one fetch of a batch, which concurrent requests share |
+//! | open pull | a pull that stays open for coming batches, so that a payload arrives together with its block |
+//! | dial back | to open a connection at the request of a puller that cannot dial us |
+//! | gate | the last check of a reader's permission, between TLS and the socket |
+//!
 //! # Invariants
 //! - **Payloads are durable first.** Only [`Connector::keep`] creates a [`Stored`], and it resolves once the batch is
 //!   synced on enough nodes. No metadata can therefore exist without a payload.

@@ -133,7 +133,7 @@ pub(crate) enum Route {
     Parcels,
     /// Connectors send each other copies of their organisation's batches.
     Copies,
-    /// Like `Parcels`, without labels and keys.
+    /// The older form of `Parcels`, without labels and keys. Gateways use it for a connector that does not know labels.
     Outbox,
     /// Gateways ask for handed-over batches to be sequenced.
     Sends(LedgerId),

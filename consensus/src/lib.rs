@@ -8,7 +8,7 @@
 //! |---|---|
 //! | replica, member | a node that votes on a ledger's blocks in the current epoch |
 //! | learner | a node that keeps a ledger from its certified blocks, without voting |
-//! | core | the PBFT state machine of one replica for one epoch |
+//! | core | the PBFT state machine of one replica for one epoch; unrelated to the network's core organisations |
 //! | anchor | the task that copies certified blocks into the global ledger |
 //! | generation | one of the successive sets of nodes that a Raft group is to consist of |
 //!
@@ -24,7 +24,8 @@
 //! # Invariants
 //! - **Each partition's state is owned by its task** ([`replica`]). Other code goes through a `Reader` and a handle.
 //! - **Write or sync before sending, and sync before executing.** The core says which is needed, and the task performs
-//!   the core's outputs in order.
+//!   the core's outputs in order. Proposals and prepares are sent once they are written, while commits, checkpoints and
+//!   view changes wait for the sync.
 //! - **Sending never blocks.** A peer that does not read loses its connection, and catches up from a status exchange
 //!   when it reconnects ([`waybill_links`]). A slow organisation therefore cannot hold up the others.
 //! - **No task ends unnoticed.** A panic in a replica halts that replica, and a panic in a call fails that call. If a

@@ -36,7 +36,7 @@ pub enum KeepError {
     /// Too few of the organisation's nodes have taken a copy.
     #[error("too few of the organisation's nodes are available to keep a copy")]
     TooFewCopies,
-    /// The ledger has moved on so far that the batch will never be on it.
+    /// The batch will never be on its ledger: the ledger is deleted, or the proposal's fate has been decided already.
     #[error("the batch arrived too late to be sequenced")]
     TooLate,
     /// The store failed.

@@ -1,7 +1,7 @@
 //! This module handles the batches that our own nodes hand over.
 //!
-//! The batches are hashed as they arrive, and the response is sent once all are durable. A gateway then asks our node
-//! to put them on their ledger.
+//! The batches are hashed as they arrive, and the response is sent once each is durable or has failed. A gateway that
+//! has no connector of its own then asks this connector's node to put its batches on their ledger.
 
 use super::Server;
 use super::answer::{Caller, insert};
@@ -28,6 +28,9 @@ use waybill_types::{Codec, Commitment, Digest, LedgerId, Outcome, Salt};
 const SENDS_BYTES_MAX: usize = 1 << 20;
 
 /// Stores the batches in a request. While the memory budget is used up, requests wait here unread.
+///
+/// On the routes `Parcels` and `Copies`, the response has a status for each batch. On the older route `Outbox`, one
+/// failure fails the whole request, although its other batches may have been stored.
 pub(super) async fn keep(
     server: &Server,
     peer: &Peer,
@@ -41,8 +44,9 @@ pub(super) async fn keep(
     let batches = stream::try_unfold(batches, |mut batches| async move {
         Ok::<_, ErrorCode>(batches.next(route != Route::Outbox).await?.map(|batch| (batch, batches)))
     });
-    // Store the batches concurrently, so that they share syncs. The body is read to its end even after a failure,
-    // because the caller might otherwise see a broken connection instead of the reason.
+    // Store the batches concurrently, so that they share syncs. The body is read to its end even if a batch cannot be
+    // stored, because the caller might otherwise see a broken connection instead of the reason. Only a malformed or
+    // stalled request ends early.
     let keeping = batches.map_ok(|(payload, terms)| keep_one(server, peer, route, payload, terms));
     let kept: Vec<_> = keeping.try_buffered(usize::MAX).try_collect().await?;
     let failure = kept.iter().find_map(|kept| kept.as_ref().err());
@@ -61,6 +65,7 @@ pub(super) async fn keep(
     Ok(Response::new(AnswerBody::Whole(statuses)))
 }
 
+/// Stores one batch. The outer error ends the request at once, and the inner result is this batch's status.
 async fn keep_one(
     server: &Server,
     peer: &Peer,
@@ -76,6 +81,7 @@ async fn keep_one(
         let kept = server.intake.keep(label.ledger, payload, key, acks).await;
         return Ok(kept.map(|proposal| server.intake.proposals.park(commitment, proposal)));
     }
+    // The route is `Copies`. A node may send only copies of the batches that it has proposed itself.
     match label.origin {
         Origin::Proposed { node, .. } if node == peer.node => {
             Ok(storage.keep_proposed(payload, None, key, label).await)
@@ -141,6 +147,7 @@ async fn claim(server: &Server, sends: &[SendEntry]) -> Result<Vec<(Commitment, 
     Ok(proposals)
 }
 
+/// The encoded label, acks and data key of a parcel. The route `Outbox` does not send them.
 type Terms = [u8; Parcel::TERMS_BYTES];
 
 /// The batches in a request's body.

@@ -3,6 +3,19 @@
 //! It serves them on the HTTP port and to commands that have logged in. The web page, in `waybill-web`, is the third
 //! way in. No Kafka request depends on this crate.
 //!
+//! # Terms
+//! | term | meaning |
+//! |---|---|
+//! | operation | something that an operator or a user can ask of a node: a request's type and its row in the table |
+//! | route | where an operation is served, and which permission it needs |
+//! | call | one request for an operation, with the session of its sender |
+//! | command | an operation that changes something (`AdminCommand`), or a run of `waybill` that asks for an operation |
+//! | question | an operation that is answered in JSON |
+//! | way in | the HTTP port, a login on a Kafka listener, or the web page |
+//! | declaration | the file that `waybill apply` reads; unrelated to a batch's declaration to a contract |
+//! | plan, step | what applying a declaration would do now; one change of that plan |
+//! | profile | everything that this node knows about one partner |
+//!
 //! # Invariants
 //! - Every operation has one row in [`operations::table`], and runs only through [`dispatch`].
 //! - Paths, statuses and JSON stay as they are, because the commands of earlier releases rely on them.

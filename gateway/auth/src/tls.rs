@@ -45,7 +45,7 @@ pub enum TlsError {
     },
 }
 
-/// Where listeners get their certificate.
+/// Where listeners get their certificate: from an operator's files, or from a CA that `waybill secure` has made.
 pub trait CertificateSource: Debug + Send + Sync {
     /// The certificate to present from now on, with its key.
     fn certified_key(&self) -> Result<CertifiedKey, TlsError>;
@@ -57,11 +57,12 @@ pub struct Keystore {
     /// The TLS configuration for their connections.
     pub config: Arc<ServerConfig>,
     source: Arc<dyn CertificateSource>,
+    /// The resolver that `config` asks at each handshake. A reload replaces the certificate in it.
     shown: Arc<OwnCertificate>,
 }
 
 impl Keystore {
-    /// Takes the first certificate from its source.
+    /// Loads the initial certificate from `source`. Its expiry and its host names are not checked.
     pub fn open(source: impl CertificateSource + 'static) -> Result<Self, TlsError> {
         let shown = OwnCertificate::new(Arc::new(source.certified_key()?));
         let config = ServerConfig::builder_with_provider(tls_provider())
@@ -72,13 +73,14 @@ impl Keystore {
         Ok(Keystore { config: Arc::new(config), source: Arc::new(source), shown })
     }
 
-    /// Asks the source again. If it fails, listeners keep the current certificate.
+    /// Loads the certificate again, for new connections. If that fails, listeners keep the current certificate.
     pub fn reload(&self) -> Result<(), TlsError> {
         self.shown.replace(Arc::new(self.source.certified_key()?));
         Ok(())
     }
 
-    /// Whether the certificate names this host.
+    /// Whether the certificate names this host. Set-up checks the host that clients will use, and the web page checks
+    /// the host of a request.
     pub fn is_valid_for(&self, host: &str) -> bool {
         let shown = self.shown.newest();
         let certificate = shown.cert.first().and_then(|certificate| ParsedCertificate::try_from(certificate).ok());

@@ -3,6 +3,22 @@
 //! Kafka's handlers, the S3 endpoint, folders and the web page all authorise, publish and read through this crate, so
 //! that a permission or a limit holds for each of them. The crate itself listens on no socket.
 //!
+//! # Terms
+//! | term | meaning |
+//! |---|---|
+//! | exchange | the produce and fetch paths; unrelated to the ledger's state machine of that name |
+//! | publisher | a partition's task that stores produced batches and submits their entries in order |
+//! | room | a batch's share of the node's memory budget, which it holds until it is stored |
+//! | refill | the batches that a producer with a backlog sends as soon as its earlier ones are acknowledged |
+//! | start, fate | an idempotent producer's first batch at this gateway; whether that batch was sequenced |
+//! | gate | the authorisation state that all sessions of a node share |
+//! | session | the authorisation context of one request |
+//! | door | the interface through which a request came, such as Kafka, S3 or the web page |
+//! | awaited topic | a name that clients have asked for, which appears as an empty topic until somebody writes to it |
+//! | stay | the time after a change of leader during which a partition does not move again |
+//! | piece | a batch of a file: a *chunk* of its bytes, its manifest, or a *note* on how the upload fits together |
+//! | catalogue | the in-memory record of which file each name stands for |
+//!
 //! # Invariants
 //! - **The gateway trusts only its own node**: it acknowledges what its own replica has executed.
 //!

@@ -3,6 +3,22 @@
 //! A *source* sends the files that appear in a folder or bucket, and a *sink* writes a topic's files to one. The
 //! receipt archive is here too, since it writes to the same kinds of destination.
 //!
+//! # Terms
+//! | term | meaning |
+//! |---|---|
+//! | medium | a folder, or a prefix in a bucket |
+//! | root | an open folder that names may not leave; unrelated to an organisation's root key |
+//! | original | the file or object that a source has sent |
+//! | in place | sent without a stored copy, so that the original is read for each pull |
+//! | origin | the state that a source shares with the connector's reads; unrelated to a ledger entry's origin |
+//! | stamp | a file's size, modification time and change time or ETag, which show whether it may have changed |
+//! | to withdraw | to take a sent file back, because its original changed or vanished before every reader had it |
+//! | to clear | to move or delete an original once every reader has received it |
+//! | to set aside | to rename an original into a `.waybill-aside-*` folder before it is cleared |
+//! | watch | the time for which an original stays aside if it may still have a writer |
+//! | session | one run of a source or sink, from opening its topic until a failure leaves its state in doubt |
+//! | setback | the reason why a sink's file or an archive's receipt is not written now |
+//!
 //! # Invariants
 //! - **A name stays below its root.** Each component of a path is opened separately, and none may be a link.
 //! - **No file's name is stored or logged.** The state holds keyed hashes instead, and errors contain no paths.

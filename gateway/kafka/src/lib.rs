@@ -11,6 +11,17 @@
 //!           -> verified batch -> stamped with its offset -> response
 //! ```
 //!
+//! # Terms
+//! | term | meaning |
+//! |---|---|
+//! | canonical form | a checked batch with base offset and leader epoch zero, so its hash is the same at any offset |
+//! | to stamp | to write a batch's offset and leader epoch into its header for a consumer |
+//! | refusal | Waybill's reason for refusing a request, which maps to a Kafka error code for each API and version |
+//! | to take | to check a produced batch and queue it for its partition |
+//! | plan | the batches that a Fetch response will hold, chosen from the ledger before any payload is read |
+//! | direct | a call of a Kafka handler on behalf of a command or the web page |
+//! | handover | the private request with which a command switches its connection from Kafka's protocol to HTTP |
+//!
 //! # Invariants
 //! - **Responses are sent in request order**, and no connection holds up another ([`server::connection`]).
 //! - **A panic in a request closes its connection**, and nothing else.

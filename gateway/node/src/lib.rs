@@ -7,6 +7,21 @@
 //! - A *payload* is the bytes of a record batch. The ledger holds only a salted hash of them, the *commitment*.
 //! - A *partner* is any other organisation of the network. A *witness* keeps ledgers but no payloads.
 //!
+//! | term | meaning |
+//! |---|---|
+//! | to trade | to store payloads, which an organisation that only witnesses does not |
+//! | sibling | another node of our own organisation |
+//! | at home | said of a private topic, which only its owner knows of |
+//! | in force | said of a topic's ordering once a partition's replicas meet it, so that batches may be acknowledged |
+//! | choice | a named value on the organisation ledger that we have set as the reader of a topic |
+//! | to hurry | to flush deferred evidence, because somebody is about to read it or it could not be submitted later |
+//! | reconciler | a partition's task that makes the stores hold what the ledger says, and nothing else |
+//! | to fill | to get the batches that this node must hold and lacks |
+//! | lane | the offsets at which one sender's batches may be missing here, and when to try each again |
+//! | run | in a lane, a range of batches that are still open for the same reason; in `backup`, one backup being taken |
+//! | orphan | a payload that was stored for a `Send` or a `Rewrite` that can never take effect |
+//! | stale payload | a payload that is still stored although the step that removes it has passed |
+//!
 //! A background loop is named `run`, or `run_` and a noun where there are several. It runs until it is cancelled, and
 //! may be called again after a panic.
 //!

@@ -1,6 +1,18 @@
 //! This crate implements `waybill backup`, `waybill restore` and `waybill recover`. The backup's format and the running
 //! node's side are in [`waybill_node::backup`].
 //!
+//! # Terms
+//! | term | meaning |
+//! |---|---|
+//! | source | the saved state from which a successor is made: a backup, or what is left on the node's own disk |
+//! | examination | starting a copy of a node's ledgers without links, and comparing it with peers and the backup |
+//! | mending | the repairs after which a node can keep its key |
+//! | succession | putting a successor in a node's directory, where it inherits the archive and the stores |
+//! | to rejoin | to get a successor, which no node knows yet, into the network |
+//! | later node | a node that the root admitted after the backup was taken |
+//! | gap | the offsets that a takeover skips, so that none is used twice if the lost replicas had gone further |
+//!
+//! # Layout
 //! | module | holds |
 //! |---|---|
 //! | `backup_files` | the files of a backup in its folder or bucket |

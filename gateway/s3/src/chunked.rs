@@ -1,7 +1,7 @@
 //! Removes the framing from an `aws-chunked` body whose chunks are not signed.
 //!
-//! `s3s` does that only for signed requests, and holds each chunk in memory, although a client may send a whole file as
-//! one chunk.
+//! The S3 server library, `s3s`, does that only for requests that carry a signature. It also holds each chunk in
+//! memory, although a client may send a whole file as one chunk.
 
 use bytes::Bytes;
 use httparse::Status;
@@ -33,7 +33,8 @@ enum Awaited {
 }
 
 impl Decoder {
-    /// Takes the next data from the front of `input`. `None` once that is used up.
+    /// Takes the next data from the front of `input`. Returns `None` once `input` is used up, which does not mean that
+    /// the body is complete.
     pub fn next(&mut self, input: &mut Bytes) -> Result<Option<Bytes>, Malformed> {
         while !input.is_empty() {
             if let Awaited::Data(left) = self.awaited {
@@ -49,6 +50,8 @@ impl Decoder {
             if self.awaited == Awaited::Trailers || !line.ends_with(b"\n") {
                 continue;
             }
+            // The second item says whether the line is blank. A blank line must follow a chunk's data, and is never a
+            // size.
             self.awaited = match (self.awaited, self.framing == b"\r\n", httparse::parse_chunk_size(&self.framing)) {
                 (Awaited::EndOfData, true, _) => Awaited::Size,
                 (Awaited::Size, false, Ok(Status::Complete((_, 0)))) => Awaited::Trailers,
@@ -60,7 +63,7 @@ impl Decoder {
         Ok(None)
     }
 
-    /// The trailers, at the end of the body.
+    /// Returns the trailers. Call it at the end of the body: it fails if the body was cut short.
     pub fn finish(&self) -> Result<HeaderMap, Malformed> {
         let mut room = [httparse::EMPTY_HEADER; TRAILERS_MAX];
         let (Awaited::Trailers, Ok(Status::Complete((_, trailers)))) =

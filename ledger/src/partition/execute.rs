@@ -1,6 +1,8 @@
 //! Runs a block's ledger entries through the state machine and collects the results.
 //!
-//! The results go to the overlay, where readers find them, and to the caller that applied the block.
+//! The results go to the overlay, the ledger's in-memory part where readers find them, and to the caller that applied
+//! the block. A *body* is a block's content as consensus has sequenced it. Executing the body yields the block's
+//! header.
 
 use super::chain::{Execution, Place};
 use super::overlay::Delivery;
@@ -29,7 +31,8 @@ pub struct Applied {
     pub outcomes: Vec<Outcome>,
     /// The envelopes that executed, in order.
     pub envelopes: Vec<ExecutedEnvelope>,
-    /// The envelopes that were skipped, because they were not the next of their origin or belonged to another cluster.
+    /// The envelopes that were skipped, because they were out of turn in their origin's numbering or belonged to
+    /// another cluster.
     pub skipped: Vec<EnvelopeHeader>,
     /// The batches and markers that were appended, in order.
     pub entries: Vec<Arc<BatchEntry>>,
@@ -72,8 +75,8 @@ impl Applied {
     }
 
     /// How many bytes each origin wasted on ledger entries that an honest node would only send by mistake: unauthorised
-    /// or meaningless ones. Client errors, such as a wrong sequence number or timestamp, do not count, or one client
-    /// could slow down its whole organisation.
+    /// or meaningless ones. Replicas throttle such origins. Client errors, such as a wrong sequence number or
+    /// timestamp, do not count, or one client could slow down its whole organisation.
     pub fn wasted(&self) -> BTreeMap<NodeId, u64> {
         let mut wasted = BTreeMap::new();
         for envelope in self.envelopes.iter().filter(|envelope| envelope.wasted_bytes > 0) {
@@ -92,6 +95,7 @@ pub(super) struct Executed {
     pub rewrites: Vec<RecordedRewrite>,
     /// The first offsets of the transactions that were aborted.
     pub aborted: Vec<Offset>,
+    /// The contract's decisions and events, which the partition adds after the body has executed.
     pub notices: Vec<Notice>,
     pub drops: Vec<Dropped>,
     contradicted: Vec<TxnId>,

@@ -3,6 +3,21 @@
 //! It knows records, keys and values, but not what they mean. Nothing here is async. Its only threads are those that
 //! write the journal and the archive.
 //!
+//! # Terms
+//! | term | meaning |
+//! |---|---|
+//! | record | one append to a journal; unrelated to a Kafka record |
+//! | stream | the id that a caller gives to related records, which the journal does not interpret |
+//! | segment | one of a journal's numbered files, in which an *offset* counts bytes |
+//! | group | the appends that the writer writes together, with at most one final sync |
+//! | mark | a record without a payload, which shows how far its segment had been synced |
+//! | torn | said of a journal's tail that a crash left partly written, before it was reported as durable |
+//! | corrupt | said of a journal that is damaged where it had been synced |
+//! | row | a key and its value in a table |
+//! | flush | making a table's newest rows durable; until then they are only in memory |
+//! | derived state | a database that can be rebuilt, so that damage to it loses no data |
+//! | hint | a read whose failure is only logged, because the caller has a safe fallback |
+//!
 //! # Invariants
 //! - **Only the journal is a write-ahead log.** A table loses its newest rows in a crash, so its user must be able to
 //!   write them again.

@@ -1,4 +1,5 @@
-//! This module provides the file locks that keep a second process out of a directory.
+//! This module provides the file locks that keep a second process out of a directory. The journal and tables lock a
+//! file in their directory, and recovery locks the data directory itself.
 
 use std::fs::{File, TryLockError};
 

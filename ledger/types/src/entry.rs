@@ -1,6 +1,7 @@
 //! Defines the entries that an organisation can submit to a ledger.
 //!
-//! An entry names neither its ledger nor its author. The enclosing [`Envelope`](crate::Envelope) identifies both.
+//! An entry names neither its ledger nor its *origin*, the node that submitted it. The enclosing
+//! [`Envelope`](crate::Envelope) identifies both.
 
 use crate::access::PartnerOperation;
 use crate::claims::{Answer, Demand, Dispute, NotServed};
@@ -62,8 +63,8 @@ pub enum LedgerEntry {
     /// Asks whether the state machine has aborted a Kafka transaction that was open for too long. If so, that is
     /// recorded for receipts. Either way it produces a block, which advances the clock of an idle ledger.
     Expired(TxnId),
-    /// The module that the configuration names by its hash. Including it makes the partition executable from its own
-    /// blocks alone.
+    /// The WebAssembly module of the topic's contract, which the configuration names by its hash. Including it makes
+    /// the partition executable from its own blocks alone.
     LoadContract(Bytes),
     /// A quarantined batch is released or rejected.
     Decide(Decide),
@@ -78,7 +79,8 @@ pub enum LedgerEntry {
     /// A successor continues the ledger. This entry is not sequenced by consensus: the successor appends it in a block
     /// of its own.
     TakeOver(Box<Takeover>),
-    /// A replica's vote on who else may submit. It [closes](crate::Body::closes) its body.
+    /// A replica's vote on which nodes may submit entries besides the replicas. Nothing more is proposed until its
+    /// block has executed, because it [closes](crate::Body::closes) the block's body.
     Admit(Admission),
     /// Files or unfinished uploads are dropped.
     DropFiles(DropFiles),
@@ -89,6 +91,7 @@ pub enum LedgerEntry {
     /// A receiver has checked a batch that was rewritten after an erasure.
     ReceiveAgain(ReceiveAgain),
 }
+// `Receive` writes its own tag, which is 3 or 44.
 codec_enum!(LedgerEntry {
     1 => Send(it),
     2 => Retrieve(it),
@@ -151,7 +154,8 @@ pub struct SendEntry {
     pub size_bytes: u32,
     /// How many offsets the batch takes (its last offset delta + 1).
     pub record_count: u32,
-    /// Kafka's batch attributes: codec, timestamp type, transactional, control.
+    /// Kafka's attribute bits for the codec and for a transactional or control batch, and Waybill's bits for sealing.
+    /// Gateways leave the timestamp type unset, because the partition's configuration decides it.
     pub attributes: i16,
     /// The first record's timestamp, in milliseconds since 1970.
     pub base_timestamp_ms: i64,
@@ -159,7 +163,8 @@ pub struct SendEntry {
     pub max_timestamp_ms: i64,
     /// The idempotent producer, if it is one (KIP-98).
     pub producer: Option<Producer>,
-    /// Present if and only if the topic has a contract, except in chunks and notes. Boxed, since most topics have none.
+    /// What the sender declares about the batch to the topic's contract. It is present if and only if the topic has a
+    /// contract, except in a file's chunks and notes (see `PieceKind`). Boxed, since most topics have no contract.
     pub declaration: Option<Box<Declaration>>,
     /// The part that the batch plays in a file. Present if and only if the topic carries files.
     pub piece: Option<Box<Piece>>,
@@ -391,7 +396,8 @@ pub struct Config {
     pub writers: Vec<OrgId>,
     /// Every node that may submit entries to this ledger, with its key.
     pub origins: Vec<Member>,
-    /// The rules of the first block. Later configurations must name the same rules.
+    /// The rules of the first block. Later configurations must name the same rules, because a ledger adopts newer rules
+    /// through a `Reconfigure` entry instead.
     pub rules: Rules,
     /// Kafka's `max.message.bytes`.
     pub batch_bytes_limit: u32,

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use waybill_types::LedgerId;
 
 const STALLED_AFTER: Duration = Duration::from_secs(30);
-/// A client that has not asked again for this long has stopped waiting.
+/// A wait that has not been noted again for this long is forgotten, as when a consumer has left. Erasures are exempt.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(60);
 /// The most waits that are tracked. Clients choose the positions, so their number needs a bound.
 const WAITS_MAX: usize = 10_000;
@@ -22,11 +22,11 @@ const WAITS_MAX: usize = 10_000;
 pub enum Waiter {
     /// A replica, with an entry to sequence or blocks to fetch.
     Ledger,
-    /// A consumer, at an offset.
+    /// The consumers that wait for one batch. The position is the batch's base offset.
     Consumer,
     /// An erasure, by its height.
     Erasure,
-    /// The sink with this id, at a file's offset.
+    /// The sink with this id, which writes a topic's files to a folder or bucket. The position is a Kafka offset.
     Sink(u64),
 }
 
@@ -73,7 +73,7 @@ impl Waits {
         self.note(ledger, waiter, position, reason);
     }
 
-    /// What is stalled, with its reason. Forgets the ledgers that are not `kept` any more.
+    /// Returns the stalled work, with its reasons. Forgets the waits on ledgers for which `is_kept` returns false.
     pub fn stalled(&self, is_kept: impl Fn(LedgerId) -> bool) -> Vec<(LedgerId, String)> {
         let mut all = self.all.lock();
         all.retain(|(ledger, waiter, _), wait| {

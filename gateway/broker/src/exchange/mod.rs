@@ -42,7 +42,8 @@ use waybill_types::entry::Config;
 /// After running this long, a node is assumed to have caught up with what it acknowledged before: see
 /// [`Exchange::is_settled`].
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
-/// How long a batch waits for a partition whose sequencing is moving to the network.
+/// How long a batch waits for its topic's ordering to come into force, as when other organisations' replicas join a
+/// partition that its owner has sequenced alone.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the queues of a deleted topic are kept.
 const FORGET_AFTER: Duration = Duration::from_secs(5);
@@ -68,6 +69,7 @@ pub struct Exchange {
     pub(crate) checker: Arc<Checker>,
     /// Reports the requests that the ledger checks have denied.
     pub denials: Denials,
+    /// The partners' topics that clients have used here, until the organisation ledger has recorded them.
     pub(crate) uses: Arc<Uses>,
     publishers: DashMap<LedgerId, Publisher>,
     /// The memory budget, with one permit per byte, for batches that have been received but not yet stored.
@@ -77,6 +79,7 @@ pub struct Exchange {
     cursors: deliver::Cursors,
     /// Limits logging of unavailable payloads.
     undelivered: Undelivered,
+    /// The batches at which this gateway's consumers wait, and since when.
     unserved: claims::Unserved,
     not_stored: Arc<NotStored>,
     started: Instant,

@@ -43,7 +43,7 @@ pub struct Publication {
 pub struct Batch {
     /// The batch's bytes, in canonical form.
     pub canonical: Canonical,
-    /// The producer's `acks`, which decides how many nodes must have stored the batch.
+    /// The producer's `acks`, which decides how many nodes must have stored the batch before it is submitted.
     pub acks: Acks,
     /// The number of the Kafka transaction that the batch belongs to, if any.
     pub txn_number: Option<u64>,
@@ -51,7 +51,8 @@ pub struct Batch {
     pub declaration: Option<Declared>,
     /// The batch's role in a file, if it is a piece of one.
     pub piece: Option<Box<Piece>>,
-    /// The location of the batch's original, if that is to remain its only copy.
+    /// The location of the file that the batch was read from, if the batch is to be rebuilt from that file instead of
+    /// being stored.
     pub in_place: Option<Box<InPlace>>,
 }
 
@@ -190,8 +191,9 @@ async fn run(
         // Cooperative yields would store batches out of order, which makes them slower to read.
         unconstrained(keep(&*payloads, replica.ledger, sealing, queued))
     };
-    // These batches are held until the rest of their producer's refill arrives, so that they are stored together. The
-    // deadline is never extended once it is set.
+    // A producer with a backlog sends several batches as soon as its earlier ones are acknowledged: the *refill*. While
+    // the partition expects more of a refill, its batches are held here for a few milliseconds, so that they are stored
+    // together. The deadline is never extended once it is set.
     let mut held = Vec::<Queued>::new();
     let mut held_until = None;
     let mut begun = 0;

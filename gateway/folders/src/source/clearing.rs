@@ -42,8 +42,8 @@ struct Watched {
 }
 
 impl Asides {
-    /// Starts to watch an original for this long, unless it is watched already. If `is_due`, an attempt to clear it is
-    /// also made now.
+    /// Starts to watch an original for this long, unless it is watched already. If `is_due`, the next attempt to clear
+    /// it is brought forward to now, unless an earlier attempt has failed.
     pub fn see(&self, aside: Aside, is_due: bool, watch: Duration) {
         let mut all = self.watched.lock();
         let now = Instant::now();
@@ -106,7 +106,7 @@ impl Source {
     async fn take_aside(&self, folder: &Arc<Folder>, name: String, stamp: Stamp) -> io::Result<()> {
         let aside = Aside::of(&name, stamp);
         let writers = match folder.with_root(move |root| Aside::take(root, &name, stamp)).await {
-            // An earlier version with the same size and time is still set aside.
+            // An earlier version with the same size and time is still set aside. Report the file as changed.
             Err(error) if error.kind() == ErrorKind::AlreadyExists => return Err(changed()),
             taken => taken?,
         };
@@ -152,7 +152,9 @@ impl Source {
                 }
                 self.origin.changed.notify_one();
             }
+            // This guard schedules the retry after every error. The arms below run only if an alert is due.
             Err(_) if !self.asides.postpone(&aside) => return,
+            // `Interrupted` is not EINTR here: the original is still open for writing, or has just changed.
             Err(error) if error.kind() == ErrorKind::Interrupted => {
                 return status.alert(Check::FileOpen, &"it was delivered, and lies aside", None);
             }

@@ -9,14 +9,15 @@ use waybill_auth::Mechanism;
 use waybill_auth::sasl::AuthenticationError;
 use waybill_protocol::error::Refusal;
 
-/// Reports whether the mechanism is accepted, and lists the supported ones.
+/// Reports whether the mechanism is accepted. The offered mechanisms are listed either way.
 pub fn answer(outcome: Result<(), AuthenticationError>, offered: &[Mechanism]) -> SaslHandshakeResponse {
     let mechanisms = offered.iter().map(|mechanism| StrBytes::from_static_str(mechanism.name()));
     let code = outcome.map_or_else(|error| Refusal::from(error).code(), |()| 0);
     SaslHandshakeResponse::default().with_error_code(code).with_mechanisms(mechanisms.collect())
 }
 
-/// The response when no login is in progress.
+/// The response on a connection that does not use SASL. After a SASL login, a handshake does not get here: it begins a
+/// re-authentication (KIP-368).
 pub fn out_of_place() -> SaslHandshakeResponse {
     SaslHandshakeResponse::default().with_error_code(Refusal::IllegalSaslState.code())
 }

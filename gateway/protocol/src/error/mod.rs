@@ -51,7 +51,7 @@ pub enum Refusal {
     ClusterDenied,
     /// The topic's owner has placed a hold on the organisation. Clients try again until it is released or revoked.
     PartnerHeld,
-    /// A transfer contract rejects the batch. The producer is not to retry it.
+    /// The topic's contract or a built-in check of the ledger rejects the batch. The producer is not to retry it.
     ContractRejected,
 
     /// The topic's policy is to compact: no records can be deleted from it.
@@ -80,7 +80,8 @@ pub enum Refusal {
     /// The producer id is unknown, and its sequence does not start at zero.
     UnknownProducerId,
 
-    /// Too few replicas answer: the batch was not submitted, and is safe to send again.
+    /// The batch was not submitted, and is safe to send again. Too few replicas answer, too few nodes can take a copy,
+    /// or the gateway could not queue the batch in time.
     QuorumUnavailable,
     /// The batch was submitted, but its outcome is not known in time. An idempotent producer can safely resend it.
     RequestTimedOut,

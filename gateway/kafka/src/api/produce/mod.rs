@@ -1,6 +1,7 @@
 //! This module serves Produce, versions 3 to 13.
 //!
-//! Versions 0 to 2 are advertised for librdkafka's sake, and each partition of such a request is refused.
+//! Versions 0 to 2 are advertised too, because librdkafka 2.0 otherwise does not compress. Each partition of such a
+//! request is refused.
 //!
 //! A request has two phases. `begin` authorises and checks each batch, and queues it with its partition's publisher,
 //! which stores the payload and submits the `Send` entry. It returns a future that waits for the outcomes and builds
@@ -8,8 +9,9 @@
 //! may have many of those futures pending.
 //!
 //! Partitions are independent: refusing one does not affect the others. For any `acks` but 0, the response waits until
-//! our own replica has executed each accepted batch. With `acks=all`, a batch is first copied to our organisation's
-//! other nodes. With `acks=0` there is no response, so a failure is signalled by closing the connection.
+//! our own replica has executed each accepted batch. Batches are copied to our organisation's other nodes whatever
+//! `acks` is, but only `acks=all` waits for copies. Even then, an unsealed batch needs none if its store survives the
+//! loss of the machine. With `acks=0` there is no response, so a failure is signalled by closing the connection.
 //!
 //! Responses leave a connection in order, so one stalled partition must not make a request wait for long. A partition
 //! is refused at once if it has [no quorum](waybill_node::health::Quorums), and otherwise shortly before the client's
@@ -98,7 +100,9 @@ impl<'a> ProducePath<'a> {
 /// outcomes and builds the response.
 ///
 /// This function itself waits while the records are checked and while the node's memory budget has no room for a batch,
-/// which applies back-pressure to the client. It does not wait for the queued batches to be sequenced.
+/// which applies back-pressure to the client. It may also wait for a topic to be created, for the transaction
+/// coordinator, and for a partition's ordering to come into force. It does not wait for the queued batches to be
+/// sequenced, except that a new producer's later batches wait for its first.
 pub async fn begin(session: Session, path: &ProducePath<'_>, request: ProduceRequest) -> Answer {
     let acks = request.acks;
     let (answers, wait) = queue(&session, path, request).await;
@@ -106,8 +110,8 @@ pub async fn begin(session: Session, path: &ProducePath<'_>, request: ProduceReq
     Box::pin(finish(context, acks, answers, wait))
 }
 
-/// Runs both phases of a request for a caller that does not speak Kafka's protocol. Returns each batch's base offset or
-/// failure, in the request's order.
+/// Runs both phases of a request for one of Waybill's commands, which do not speak Kafka's protocol. Returns each
+/// batch's base offset or failure, in the request's order.
 pub(super) async fn offsets(
     session: &Session,
     path: &ProducePath<'_>,
@@ -318,6 +322,7 @@ async fn take(
         return Err(Refused::because(Refusal::InvalidRecord, reason));
     }
     exchange.check_writable(&partition, &config, arrived_at).await?;
+    // This limit is on the space that members take on the core's ledgers, and not on payloads or memory.
     member_limits::check_room(&exchange.ledgers, &partition.topic)?;
     let canonical = batch::produced(data.records.unwrap_or_default())?;
     let facts = *canonical.facts();

@@ -72,6 +72,7 @@ impl Admission {
                 recompressed.ok_or_else(|| self.too_large("the batch is too large in the topic's compression.type"))?;
         }
         self.check_size(batch.facts().size_bytes)?;
+        // The ledger gets the records' true maximum timestamp. The batch's own header stays as it is.
         Ok(batch.dated(checked.max_timestamp_ms))
     }
 
@@ -84,6 +85,8 @@ impl Admission {
             let reason = format!("a timestamp is {ahead_ms} ms ahead; more than an hour {NEEDS_THIRD_RULES}");
             return Err(Refused::because(Refusal::InvalidTimestamp, reason));
         }
+        // The remaining limits apply only to compacted topics and topics with a contract, whose records nodes must
+        // read.
         if !self.record_rules.keyed && self.config.conditions.contract.is_none() {
             return Ok(());
         }
