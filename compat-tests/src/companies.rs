@@ -87,6 +87,11 @@ impl Machine {
         self.command_of(self.program(), words)
     }
 
+    /// Makes later commands use this build. A node that is running keeps its program.
+    pub fn install(&mut self, program: &Path) {
+        self.program = Some(program.into());
+    }
+
     fn program(&self) -> &Path {
         self.program.as_deref().unwrap_or_else(|| binary::waybill())
     }

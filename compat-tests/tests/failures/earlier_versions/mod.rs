@@ -2,6 +2,7 @@
 //!
 //! It must open all of that data, continue from it, and still have it after being killed.
 
+mod commands;
 mod hub;
 mod joined;
 mod upgrading;

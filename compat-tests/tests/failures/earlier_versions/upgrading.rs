@@ -46,6 +46,7 @@ pub fn upgrade_on_different_days(release: Release, fixture: &str, go_on: fn(&Com
     go_on(&companies, &sent);
 }
 
-fn rules(machine: &Machine) -> Value {
+/// Returns what `waybill network rules --json` prints.
+pub fn rules(machine: &Machine) -> Value {
     serde_json::from_str(&machine.says("network rules --json")).expect("JSON")
 }
