@@ -193,8 +193,8 @@ pub(super) async fn rules_in_force(address: &Target) -> Result<Rules, CliError> 
         Ok(RulesInForce { in_force }) => Ok(in_force
             .parse()
             .map_err(|error: String| AskError::InvalidResponse(address.to_string(), error.into()))?),
-        // Release 0.1 lacks the route.
-        Err(error) if error.has_status(StatusCode::NOT_FOUND) => Ok(Rules::FIRST),
+        // A node of release 0.1 lacks the route, and knows only the first rules.
+        Err(CliError::Node(AskError::UnknownRoute(_))) => Ok(Rules::FIRST),
         Err(error) => Err(error),
     }
 }
