@@ -215,7 +215,8 @@ fn as_text(erased: &[Erased]) -> String {
     for Erased { partition, first, last, ordered, reason, copies, own_copies_only } in erased {
         let _ = writeln!(out, "{}", columns.row([partition, &format!("{first}-{last}"), ordered, &plain(reason)]));
         if *own_copies_only {
-            let remark = "only our own copies: after a removal, no partner hears of it";
+            // This remark is indented by one space under the reason.
+            let remark = " only our own copies: after a removal, no partner hears of it";
             let _ = writeln!(out, "{}", columns.row([&"", &"", &"", &remark]));
         }
         for Answer { organisation, copies, since, reason } in copies {
