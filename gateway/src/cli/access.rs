@@ -5,7 +5,6 @@ use super::{CliError, NodeArguments, Output, dates, runtime};
 use clap::Subcommand;
 use waybill_admin::operations::access::{AccessChange, ListAccess};
 
-/// The node's route for reading and changing access.
 #[derive(Debug, clap::Args)]
 pub(super) struct AccessArguments {
     /// Without one: list what partners have granted you, your own grants, offers and requests.

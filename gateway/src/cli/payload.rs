@@ -9,8 +9,6 @@ use clap::Subcommand;
 use waybill_admin::operations::erasures::{Erasing, ListErasures};
 use waybill_admin::operations::losses::{GivingUp, ListLosses};
 
-/// The node's route for submitting and listing erasures.
-
 #[derive(Debug, Subcommand)]
 pub(super) enum PayloadCommand {
     /// Erase records everywhere: those that this organisation sent, or batches of a topic that it owns. Consumers skip
