@@ -468,9 +468,10 @@ impl Work<'_> {
         let named = global.sent_at(self.ledger, erasure.last)?;
         let named = named.filter(|batch| erasure.sender.as_ref().is_none_or(|sender| *sender == batch.sender));
         let Some(file) = named.as_ref().and_then(file_of) else { return Ok(()) };
-        // A complete file is named by its manifest, which is its last piece. An unfinished upload is named by its first
-        // piece.
-        let last = if file < erasure.last { erasure.last } else { Offset::MAX };
+        // A manifest is its file's last piece, so the search can end there. An unfinished upload is named by the first
+        // piece that could still be erased, and its other pieces may lie anywhere after that.
+        let is_complete = named.is_some_and(|batch| batch.send.is_manifest());
+        let last = if is_complete { erasure.last } else { Offset::MAX };
         for page in global.sent_pages(self.ledger, file..=last) {
             let pieces = page?.into_iter().filter(|batch| file_of(batch) == Some(file));
             pending.payloads.extend(pieces.map(|it| Removal { sender: it.sender, commitment: it.send.commitment }));
