@@ -68,6 +68,8 @@ pub fn member(node: u32, name: &str) -> Member {
 
 /// Builds a genesis whose node n belongs to the n-th of `orgs`, counted from 1. All nodes sequence the system ledger.
 pub fn genesis(orgs: &[&str]) -> Genesis {
+    // Every test needs a genesis before it can open a ledger, so the sizes do not change under an open one.
+    crate::tuning::shrink();
     let key = |number: u32| {
         let key = Ed25519KeyPair::from_seed_unchecked(&[number as u8; 32]).unwrap();
         PublicKey(key.public_key().as_ref().try_into().unwrap())

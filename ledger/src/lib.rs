@@ -45,6 +45,7 @@
 //! | [`epochs`] | which replicas sequence a ledger, from which height |
 //! | [`pages`] | the one way to walk a partition's batches |
 //! | [`tiles`] | the Merkle tree of a ledger, stored in tiles, and inclusion proofs from it |
+//! | `tuning` | sizes of rows and steps that tests shrink |
 //! | [`versions`] | the payloads of a batch that its sender has rewritten |
 //! | [`global`] | the union of all ledgers: certified blocks, verified before they are applied |
 //! | [`organisation`] | one organisation's private state: groups, offsets, producer ids, users |
@@ -67,7 +68,7 @@ pub mod batch_entry;
 pub mod epochs;
 pub mod evidence;
 pub mod findings;
-#[cfg(any(test, feature = "fuzzing"))]
+#[cfg(feature = "fuzzing")]
 #[allow(clippy::unwrap_used)]
 #[doc(hidden)]
 pub mod fixture;
@@ -78,7 +79,7 @@ pub mod full_name;
 pub mod fuzzing;
 pub mod genesis;
 pub mod global;
-#[cfg(any(test, feature = "fuzzing"))]
+#[cfg(feature = "fuzzing")]
 #[allow(clippy::unwrap_used)]
 mod hub_fixture;
 pub mod keyring;
@@ -94,5 +95,6 @@ pub mod scrutiny;
 pub mod signatures;
 pub mod state_machine;
 pub mod tiles;
+mod tuning;
 pub mod versions;
 pub mod witness;

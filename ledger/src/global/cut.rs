@@ -23,10 +23,11 @@ use crate::evidence::{LedgerSource, SourceError};
 use crate::partition::{self, ApplyError, Boundary, Cut, Head, ProvedLeaf, SnapshotError, VerifiedCut};
 use crate::scrutiny::Scrutiny;
 use crate::state_machine::{Cluster, Visibility};
+use crate::tuning::Size;
 use waybill_types::{Certificate, Header, LedgerId, Offset, OrgId};
 
 /// A cut advances by about this many leaves per step, which takes a second or two.
-const LEAVES_PER_STEP: u64 = if cfg!(test) { 200 } else { 32_768 };
+const LEAVES_PER_STEP: Size<u64> = Size { real: 32_768, in_tests: 200 };
 
 /// How far a ledger may be cut. The log start is a further limit.
 #[derive(Clone, Copy, Debug)]
@@ -215,7 +216,7 @@ impl GlobalLedger {
             let (height, certificate) = certified?;
             let header = self.block(ledger, height)?.map(|block| block.header);
             let Some(header) = header.filter(|header| limits.allow(header.time_ms, header.next_offset)) else { break };
-            let is_enough = header.tree_size >= row.cut.tree_size + LEAVES_PER_STEP;
+            let is_enough = header.tree_size >= row.cut.tree_size + LEAVES_PER_STEP.value();
             found = Some((header, certificate));
             if is_enough {
                 break;

@@ -11,6 +11,7 @@ use crate::epochs::Terms;
 use crate::evidence::{About, LedgerSource, Level, Report, SourceError};
 use crate::pages::{HasOffsets, Pages};
 use crate::state_machine::{Erasure, SystemState};
+use crate::tuning::Size;
 use crate::versions::{Claims, RecordedRewrite};
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeBounds, RangeInclusive};
@@ -26,7 +27,7 @@ use waybill_types::{
 pub(super) const RANGES_PER_REPORT_MAX: usize = 4096;
 
 /// The maximum number of batches per row. One row per batch would dominate the cost of maintaining the global ledger.
-const BATCHES_PER_ROW: usize = if cfg!(test) { 3 } else { 64 };
+const BATCHES_PER_ROW: Size<usize> = Size { real: 64, in_tests: 3 };
 
 /// A batch on a ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -173,7 +174,8 @@ impl<'a> Indexer<'a> {
 
     /// Appends a batch to this command's latest row, or starts a new row.
     fn add(&mut self, stage: &mut Stage<'_>, batch: &SentBatch) {
-        let (first, count) = self.run.filter(|(_, count)| *count < BATCHES_PER_ROW).unwrap_or((batch.base_offset, 0));
+        let (first, count) =
+            self.run.filter(|(_, count)| *count < BATCHES_PER_ROW.value()).unwrap_or((batch.base_offset, 0));
         debug_assert!(first <= batch.base_offset, "a row's key must not lie beyond any of its batches");
         self.run = Some((first, count + 1));
         stage.append(&Key::Sent(self.ledger, first), batch);

@@ -10,6 +10,7 @@ use super::stage::Stage;
 use super::{GlobalLedger, StoreError};
 use crate::partition::VerifiedBlock;
 use crate::state_machine::SystemState;
+use crate::tuning::Size;
 use std::collections::BTreeMap;
 use waybill_types::{Block, LedgerEntry, LedgerId, OrgId};
 
@@ -26,7 +27,7 @@ const EXCESS_BYTES_MIN: u64 = 2048;
 const DELIVERY_BYTES: u64 = 3 * BLOCK_BYTES + 2 * LEAF_BYTES;
 /// The number of leaves over which one row sums the writers' bytes. They amount to a few megabytes, which a cut frees
 /// together.
-const LEAVES_PER_ROW: u64 = if cfg!(test) { 64 } else { 4096 };
+const LEAVES_PER_ROW: Size<u64> = Size { real: 4096, in_tests: 64 };
 
 type BytesByOrg = BTreeMap<OrgId, u64>;
 
@@ -109,5 +110,5 @@ pub(super) fn stage_writers(
 
 /// Returns the key of the row that counts the block after which the ledger has `tree_size` leaves.
 pub(super) fn writers_key(ledger: LedgerId, tree_size: u64) -> Key<'static> {
-    Key::Writers(ledger, tree_size / LEAVES_PER_ROW)
+    Key::Writers(ledger, tree_size / LEAVES_PER_ROW.value())
 }

@@ -7,11 +7,12 @@ use super::keys::Track;
 use super::{Covered, GlobalLedger, SentBatch, StoreError};
 use crate::evidence::Level;
 use crate::pages::Pages;
+use crate::tuning::Size;
 use std::collections::{HashMap, VecDeque};
 use waybill_types::{LedgerId, Offset, OrgId};
 
 /// How many batches, and how many ranges of one track, are read at once.
-const READ_AHEAD: usize = if cfg!(test) { 2 } else { 256 };
+const READ_AHEAD: Size<usize> = Size { real: 256, in_tests: 2 };
 
 /// A position in a ledger, which only moves forward. Evidence that arrives during the walk may be left out.
 #[derive(Debug)]
@@ -36,7 +37,7 @@ struct Window {
 impl GlobalLedger {
     /// Starts a walk at the batch that contains `from`, or at the next batch if none does.
     pub fn walk(&self, ledger: LedgerId, from: Offset) -> Walk<'_> {
-        let pages = self.sent_pages(ledger, from..).page_size(READ_AHEAD);
+        let pages = self.sent_pages(ledger, from..).page_size(READ_AHEAD.value());
         Walk { global: self, ledger, pages, batches: VecDeque::new(), tracks: HashMap::new() }
     }
 }
@@ -70,7 +71,7 @@ impl Walk<'_> {
         let (first, last) = batch.offsets().into_inner();
         let window = self.tracks.entry((track.level, track.org.clone(), track.by.cloned())).or_default();
         if !window.is_last && window.ranges.back().is_none_or(|range| range.last < last) {
-            let wanted = READ_AHEAD.max(ranges_max);
+            let wanted = READ_AHEAD.value().max(ranges_max);
             window.ranges = self.global.ranges(self.ledger, track, first..=Offset::MAX, wanted)?.into();
             window.is_last = window.ranges.len() < wanted;
         }

@@ -86,7 +86,7 @@ impl Flush {
             self.entries.is_sorted_by(|one, next| one.entry.last_offset() + 1 == next.entry.base_offset),
             "flushed batches must be consecutive, since a row stores only its first offset"
         );
-        for run in self.entries.chunks(ENTRIES_PER_ROW) {
+        for run in self.entries.chunks(ENTRIES_PER_ROW.value()) {
             if let Some(first) = run.first() {
                 put(Key::Entries(self.ledger, first.entry.base_offset), entries_row(run));
             }

@@ -2,6 +2,7 @@
 
 use super::{BatchEntry, InTxn, Tip};
 use crate::state_machine::Snapshot;
+use crate::tuning::Size;
 use bytes::Bytes;
 use std::sync::Arc;
 use waybill_types::{Block, Codec, DecodeError, Digest, LedgerId, Offset, codec::Reader, codec_struct};
@@ -10,7 +11,7 @@ use waybill_types::{Block, Codec, DecodeError, Digest, LedgerId, Offset, codec::
 /// fetched from other nodes if the journal no longer has them. So a release that changes this has to migrate its rows.
 const FORMAT: u8 = 6;
 /// The maximum number of batches per row. A row costs far more than a batch within one.
-pub(super) const ENTRIES_PER_ROW: usize = if cfg!(test) { 3 } else { 64 };
+pub(super) const ENTRIES_PER_ROW: Size<usize> = Size { real: 64, in_tests: 3 };
 
 /// Running totals over all batches so far. Neither field ever decreases, so both allow binary search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,7 +111,7 @@ pub(super) fn entries_row(run: &[TimedEntry]) -> Vec<u8> {
 pub(super) fn row_entries(ledger: LedgerId, first: Offset, row: &Bytes) -> Result<Vec<TimedEntry>, DecodeError> {
     let mut input = Reader::new(row.clone());
     let count = u32::decode(&mut input)? as usize;
-    if !(1..=ENTRIES_PER_ROW).contains(&count) {
+    if !(1..=ENTRIES_PER_ROW.value()).contains(&count) {
         return Err(DecodeError::Invalid("a row has no batches, or too many"));
     }
     let mut entries = Vec::with_capacity(count);
