@@ -2,7 +2,7 @@
 
 use super::query::pairs;
 use super::route::About;
-use super::{AdminCommand, CommandError, Question, execute};
+use super::{AdminCommand, Applying, CommandError, Question, execute};
 use crate::missing_evidence::MissingEvidence;
 use crate::reply::{Refused, Reply, compact, text};
 use crate::token::Token;
@@ -201,12 +201,13 @@ impl Call {
     }
 
     /// Executes a command, and responds with its result or the reason for its refusal.
-    pub async fn execute(self, command: impl AdminCommand) -> Reply {
-        match execute(&self.broker, &self.session, command).await {
-            Ok(done) => text(done),
-            Err(CommandError::Denied(failure)) => Err(Refused::denied(failure)),
-            Err(CommandError::Failed(error)) => Err(Refused::conflict(error)),
-        }
+    pub async fn execute(self, command: impl AdminCommand<Done = String>) -> Reply {
+        text(self.run(command).await.map_err(CommandError::into_conflict)?)
+    }
+
+    /// Executes a command as the caller, for a handler that writes the response itself.
+    pub fn run<C: AdminCommand>(&self, command: C) -> Applying<CommandError<C::Error>, C::Done> {
+        execute(&self.broker, &self.session, command)
     }
 
     /// Takes a command in JSON from the body.

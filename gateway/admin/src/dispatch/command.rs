@@ -2,6 +2,7 @@
 //! port, users who have logged in and the web page all use that function.
 
 use super::{Needs, Operation};
+use crate::reply::Refused;
 use serde::Serialize;
 use serde_json::Value;
 use std::error::Error;
@@ -14,6 +15,9 @@ use waybill_tasks::BoxFuture;
 
 /// A change that an operator asks a node to make. [`execute`] runs it.
 pub trait AdminCommand: Operation {
+    /// The result of the command, which is often a sentence for the operator.
+    type Done: Send + 'static;
+
     /// Why the command can fail once it is authorised. The error's text is for the operator. Its
     /// [source](Error::source), if any, is a cause within the node, and goes to the log.
     type Error: Error + Send + 'static;
@@ -21,21 +25,25 @@ pub trait AdminCommand: Operation {
     /// Checks a permission that depends on the command's fields. A command whose row in the table says
     /// [`Needs::ByCommand`] does not compile without this method.
     fn authorise(&self, _: &Broker, _: &Session) -> Result<(), Failure> {
-        const { assert!(!matches!(Self::ROUTE.needs, Needs::ByCommand), "this command must implement `authorise`") };
+        const { assert!(!matches!(Self::ROUTE.needs, Needs::ByCommand(_)), "this command must implement `authorise`") };
         Ok(())
     }
 
     /// Returns the command's line for the audit log. The command has not been authorised or checked yet.
     ///
-    /// `None` is for a command that runs the code of a Kafka or S3 request, since that code writes its own line.
-    fn change(&self, broker: &Broker) -> Option<Change>;
+    /// A command that runs the code of a Kafka or S3 request leaves this method out, since that code writes the line.
+    /// Such a command compiles only if its row in the table [names the line](super::Route::own_lines).
+    fn change(&self, _: &Broker) -> Option<Change> {
+        const { assert!(!Self::ROUTE.own_lines.is_empty(), "this command must implement `change`") };
+        None
+    }
 
     /// Makes the change.
-    fn apply(self, authorised: Authorised) -> Applying<Self::Error>;
+    fn apply(self, authorised: Authorised) -> Applying<Self::Error, Self::Done>;
 }
 
-/// A command in progress. It resolves to its result, in words for the operator.
-pub type Applying<E> = BoxFuture<'static, Result<String, E>>;
+/// A command in progress. It resolves to the command's [result](AdminCommand::Done).
+pub type Applying<E, Done = String> = BoxFuture<'static, Result<Done, E>>;
 
 /// The proof that a command is authorised, which is needed to apply it. Only [`execute`] creates one, so no command can
 /// bypass the gate or the audit log.
@@ -56,6 +64,16 @@ pub enum CommandError<E> {
     Failed(E),
 }
 
+impl<E: Error> CommandError<E> {
+    /// Converts a denial into status 403, and any other failure into status 409.
+    pub(crate) fn into_conflict(self) -> Refused {
+        match self {
+            CommandError::Denied(failure) => Refused::denied(failure),
+            CommandError::Failed(error) => Refused::conflict(error),
+        }
+    }
+}
+
 /// Applies a command if the session may give it, and leaves a line in the audit log either way.
 ///
 /// [`Session::of_operator`] makes a session that may give every command.
@@ -63,7 +81,7 @@ pub fn execute<C: AdminCommand>(
     broker: &Arc<Broker>,
     session: &Session,
     command: C,
-) -> Applying<CommandError<C::Error>> {
+) -> Applying<CommandError<C::Error>, C::Done> {
     let change = command.change(broker);
     let attempting = change.as_ref().map_or_else(|| session.clone(), |change| session.attempting(change));
     let permitted = C::ROUTE.needs.check(&attempting, None).and_then(|()| command.authorise(broker, &attempting));

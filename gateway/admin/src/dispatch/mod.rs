@@ -28,7 +28,7 @@ pub(crate) use call::{Call, Login, Port, Way};
 pub(crate) use command::with_fields;
 pub use command::{AdminCommand, Applying, Authorised, CommandError, execute};
 pub use request::{Encoded, Format, Question, Request};
-pub use route::{Needs, Operation, Route, Served};
+pub use route::{Needs, Operation, Permission, Route, Served};
 
 use crate::missing_evidence::MissingEvidence;
 use crate::reply::{Refused, Reply};

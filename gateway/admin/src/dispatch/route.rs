@@ -17,7 +17,7 @@ pub trait Operation {
 pub struct Route {
     /// `GET` or `POST`.
     pub method: &'static str,
-    /// The path, with `{name}` for each parameter. It is empty for an operation that only the web page gives.
+    /// The path, with `{name}` for each parameter. It is empty for an operation that is served at no path.
     pub path: &'static str,
     /// A second path, for requests that have an optional part. That part is either a parameter, or a field that an
     /// older node would silently ignore at the first path.
@@ -26,6 +26,9 @@ pub struct Route {
     pub served: Served,
     /// The permission that a user needs.
     pub needs: Needs,
+    /// The audit lines that the operation's own code may write, each as `resource action`. A line that
+    /// [`execute`](super::execute) writes is not listed, since the command's type has it.
+    pub own_lines: &'static [&'static str],
     /// Whether the HTTP port takes the request only from the node's own machine.
     pub trusts_loopback: bool,
     /// Whether the HTTP port serves the route without demanding its token.
@@ -45,6 +48,8 @@ pub enum Served {
     AfterLogin,
     /// At no path. The web page passes the operation to [`execute`](super::execute).
     OnPage,
+    /// At no path of its own. The handler of another operation passes it to [`execute`](super::execute).
+    AsPart,
 }
 
 /// The permission that a user needs for an operation.
@@ -60,12 +65,32 @@ pub enum Needs {
     SuperUser(&'static str),
     /// The permission to change what partners may do.
     Grants,
-    /// A permission that depends on the command's fields, and that
-    /// [`AdminCommand::authorise`](super::AdminCommand::authorise) checks.
-    ByCommand,
-    /// A permission that depends on the request, and that the handler checks. Most such handlers run the code of a
-    /// Kafka or S3 request with the user's session, and so get that request's permissions and audit lines.
-    ByHandler,
+    /// Permissions on what the command's fields name. [`AdminCommand::authorise`](super::AdminCommand::authorise)
+    /// checks them.
+    ByCommand(&'static [Permission]),
+    /// The permissions of the named Kafka request. That request's own code checks them with the user's session, so that
+    /// the operation and the request behave alike.
+    AsKafka(&'static str, &'static [Permission]),
+    /// Permissions that the broker's code for files checks, as it does for an S3 request.
+    ByFiles(&'static [Permission]),
+    /// Permissions on what the request names, which the handler checks.
+    ByHandler(&'static [Permission]),
+    /// No permission, but the answer lists only the items on which the user has this one.
+    ForEachItem(Permission),
+}
+
+/// A permission on something that a request names. It tells the table's reader what is checked. The dispatcher cannot
+/// check it, since it does not know the request's fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Permission {
+    /// This operation on the cluster.
+    OnCluster(AclOperation),
+    /// This operation on each topic that the request names.
+    OnTopic(AclOperation),
+    /// This operation on the group that the request names.
+    OnGroup(AclOperation),
+    /// `Read` on the topic or, for a file that our organisation has sent, `Write`.
+    OnFile,
 }
 
 /// How a request names the evidence that it reads.
@@ -86,7 +111,8 @@ impl Needs {
             (Needs::Cluster, _) => session.cluster(AclOperation::Describe),
             (Needs::SuperUser(what), _) => session.super_user(what),
             (Needs::Grants, _) => session.may_change_grants(),
-            (Needs::NoUser | Needs::ByCommand | Needs::ByHandler, _) => Ok(()),
+            (Needs::NoUser | Needs::ForEachItem(_), _) => Ok(()),
+            (Needs::ByCommand(_) | Needs::AsKafka(..) | Needs::ByFiles(_) | Needs::ByHandler(_), _) => Ok(()),
         }
     }
 }
@@ -99,6 +125,7 @@ pub(crate) const fn get(path: &'static str, needs: Needs) -> Route {
         second_path: None,
         served: Served::AtPortAndAfterLogin,
         needs,
+        own_lines: &[],
         trusts_loopback: false,
         is_public: false,
         awaits: None,
@@ -116,18 +143,27 @@ pub(crate) const fn at_port(path: &'static str) -> Route {
 }
 
 /// A request that only users can send. These are all POSTs, so that no file's name is in a path.
-pub(crate) const fn as_user(path: &'static str) -> Route {
-    Route { method: "POST", served: Served::AfterLogin, ..get(path, Needs::ByHandler) }
+pub(crate) const fn as_user(path: &'static str, needs: Needs) -> Route {
+    Route { method: "POST", served: Served::AfterLogin, ..get(path, needs) }
 }
 
-/// A change that only the web page makes.
-pub(crate) const fn on_page() -> Route {
-    Route { served: Served::OnPage, ..as_user("") }
+/// A command that has no path, and that the web page gives.
+pub(crate) const fn on_page(needs: Needs) -> Route {
+    Route { served: Served::OnPage, ..as_user("", needs) }
+}
+
+/// A command that the handler of another operation executes, and that needs the same permission as that operation.
+pub(crate) const fn part_of<Whole: Operation>() -> Route {
+    Route { served: Served::AsPart, ..get("", Whole::ROUTE.needs) }
 }
 
 impl Route {
     pub(crate) const fn and_at(self, second_path: &'static str) -> Self {
         Route { second_path: Some(second_path), ..self }
+    }
+
+    pub(crate) const fn logging(self, own_lines: &'static [&'static str]) -> Self {
+        Route { own_lines, ..self }
     }
 
     pub(crate) const fn public(self) -> Self {

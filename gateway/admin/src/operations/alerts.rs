@@ -40,6 +40,7 @@ pub struct Expecting {
 pub struct ExpectingError(pub Failure);
 
 impl AdminCommand for Expecting {
+    type Done = String;
     type Error = ExpectingError;
 
     fn authorise(&self, broker: &Broker, session: &Session) -> Result<(), Failure> {

@@ -1,8 +1,9 @@
 //! This module serves the routes behind `waybill backup` and `waybill restore --confirm`.
 
-use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Request};
-use crate::reply::{Refused, Reply, text, typed};
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, CommandError, Encoded, Request};
+use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_node::backup::{BackupRequest, Completed, REQUEST_BYTES_MAX};
+use waybill_node::backup::{BackupRequest, BeginError, Completed, REQUEST_BYTES_MAX, Run};
 use waybill_types::{Codec, plural};
 
 /// The query that leaves partners' batches out of a backup.
@@ -32,6 +33,15 @@ impl Request for TakeBackup<'_> {
     }
 }
 
+/// The start of the backup that [`TakeBackup`] asks for. The audit log says whether the backup has begun, and does not
+/// wait for its end.
+pub(super) struct BeginBackup {
+    request: BackupRequest,
+    has_received: bool,
+    /// The channel to the response's body.
+    frames: mpsc::Sender<Bytes>,
+}
+
 /// What `waybill backup` tells the node once a run is complete.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BackedUp {
@@ -49,6 +59,14 @@ impl Request for BackedUp {
 
 impl BackedUp {
     const BYTES_MAX: usize = 8 << 10;
+}
+
+/// Why a complete backup was not noted.
+#[derive(Debug, thiserror::Error)]
+pub enum BackedUpError {
+    /// The note could not be written to disk.
+    #[error(transparent)]
+    NotStored(#[from] io::Error),
 }
 
 /// The operator's confirmation that a restored node may serve partners, and serve the batches that it has received,
@@ -78,9 +96,7 @@ pub(super) async fn send(mut call: Call) -> Reply {
     let request =
         request.map_err(|error| Refused::bad_request(format!("not a request from `waybill backup`: {error}")))?;
     let (frames, mut body) = mpsc::channel(1);
-    let begun = call.session.begin(Change::export("node", "backup", call.ledgers().node.to_string()));
-    let run = begun.end_with_result(call.broker.backups.begin(request, has_received, frames).await);
-    let run = run.map_err(Refused::conflict)?;
+    let run = call.run(BeginBackup { request, has_received, frames }).await.map_err(CommandError::into_conflict)?;
     let connection = call.connection.clone();
     call.tasks().job("backup", async move {
         run.send().await;
@@ -93,14 +109,42 @@ pub(super) async fn send(mut call: Call) -> Reply {
 
 pub(super) async fn note(mut call: Call) -> Reply {
     let body = call.read(BackedUp::BYTES_MAX, "the destination's name is too long").await?;
-    let BackedUp { time_ms, destination } = serde_json::from_slice(&body).map_err(Refused::bad_request)?;
-    let begun = call.session.begin(Change::new("node", "note-backup", call.ledgers().node.to_string()));
-    let noted = call.broker.last_backup.set(Completed { time_ms, destination }).await;
-    begun.end_with_result(noted).map_err(Refused::conflict)?;
-    text("noted")
+    let backed_up: BackedUp = serde_json::from_slice(&body).map_err(Refused::bad_request)?;
+    call.execute(backed_up).await
+}
+
+impl AdminCommand for BeginBackup {
+    type Done = Run;
+    type Error = BeginError;
+
+    fn change(&self, broker: &Broker) -> Option<Change> {
+        Some(Change::export("node", "backup", broker.ledgers.node.to_string()))
+    }
+
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<BeginError, Run> {
+        Box::pin(async move { broker.backups.begin(self.request, self.has_received, self.frames).await })
+    }
+}
+
+impl AdminCommand for BackedUp {
+    type Done = String;
+    type Error = BackedUpError;
+
+    fn change(&self, broker: &Broker) -> Option<Change> {
+        Some(Change::new("node", "note-backup", broker.ledgers.node.to_string()))
+    }
+
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
+        let BackedUp { time_ms, destination } = self;
+        Box::pin(async move {
+            broker.last_backup.set(Completed { time_ms, destination }).await?;
+            Ok("noted".into())
+        })
+    }
 }
 
 impl AdminCommand for Confirming {
+    type Done = String;
     type Error = ConfirmingError;
 
     fn change(&self, broker: &Broker) -> Option<Change> {

@@ -81,6 +81,7 @@ pub enum PublishingError {
 }
 
 impl AdminCommand for Publishing {
+    type Done = String;
     type Error = PublishingError;
 
     fn change(&self, _: &Broker) -> Option<Change> {

@@ -81,6 +81,7 @@ struct Installed {
 }
 
 impl AdminCommand for Installing {
+    type Done = String;
     type Error = ContractError;
 
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
@@ -107,6 +108,7 @@ async fn install(broker: Arc<Broker>, wanted: Installing) -> Result<String, Cont
 }
 
 impl AdminCommand for Unbinding {
+    type Done = String;
     type Error = ContractError;
 
     /// Requires the same permission as deleting the setting through Kafka's protocol.

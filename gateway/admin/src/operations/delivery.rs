@@ -92,6 +92,7 @@ pub enum DeliveryError {
 }
 
 impl AdminCommand for DeliveryCommand {
+    type Done = String;
     type Error = DeliveryError;
 
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {

@@ -99,6 +99,7 @@ struct Erased {
 }
 
 impl AdminCommand for Erasing {
+    type Done = String;
     type Error = ErasingError;
 
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {

@@ -63,6 +63,7 @@ impl From<Refusal> for FeedError {
 }
 
 impl AdminCommand for FeedCommand {
+    type Done = String;
     type Error = FeedError;
 
     fn change(&self, _: &Broker) -> Option<Change> {

@@ -2,7 +2,8 @@
 //!
 //! Any node can describe groups, as the web page does. Only the coordinator can change them.
 
-use crate::dispatch::{Call, Question};
+use super::kafka;
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Question};
 use crate::groups::{self, Group};
 use crate::reply::{Refused, refused};
 use serde::{Deserialize, Serialize};
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 use waybill_broker::access::Session;
 use waybill_broker::broker::Broker;
 use waybill_kafka::api::direct;
-use waybill_kafka::api::direct::{AdminChange, Position, apply};
+use waybill_kafka::api::direct::{AdminChange, ChangeError, Position};
 use waybill_ledger::organisation::{AclOperation, ResourceKind};
 use waybill_observe::lag;
 use waybill_observe::lag::{Backlog, Reader};
@@ -171,6 +172,24 @@ impl Question for Delete {
     type Answer = ();
 }
 
+impl AdminCommand for Reset {
+    type Done = Moves;
+    type Error = ChangeError;
+
+    fn apply(self, authorised: Authorised) -> Applying<ChangeError, Moves> {
+        Box::pin(reset(authorised, self))
+    }
+}
+
+impl AdminCommand for Delete {
+    type Done = ();
+    type Error = ChangeError;
+
+    fn apply(self, authorised: Authorised) -> Applying<ChangeError, ()> {
+        kafka::apply(authorised, AdminChange::DeleteGroup(self.group))
+    }
+}
+
 pub(super) async fn list(Call { broker, session, .. }: Call, List {}: List) -> Result<Vec<Summary>, Refused> {
     let states = groups::states(&broker).await;
     let mut backlogs = broker.lag.snapshot().backlogs.clone();
@@ -202,7 +221,7 @@ pub(super) async fn find_coordinator(
     Ok(direct::coordinator(&broker, &session).await?.map(|address| (address.host, address.port)))
 }
 
-pub(super) async fn reset(Call { broker, session, .. }: Call, asked: Reset) -> Result<Moves, Refused> {
+async fn reset(Authorised { broker, session, .. }: Authorised, asked: Reset) -> Result<Moves, ChangeError> {
     let Reset { group, topic, partition, to, is_applied } = asked;
     let before = broker.ledgers.organisation().committed_all(&group);
     let reset = direct::OffsetReset { group: group.clone(), topic: topic.clone(), partition, to };
@@ -218,10 +237,6 @@ pub(super) async fn reset(Call { broker, session, .. }: Call, asked: Reset) -> R
         end_offset: located.end,
     });
     Ok(Moves { member_count: broker.groups.saved_members(&group).len(), partitions: partitions.collect() })
-}
-
-pub(super) async fn delete(Call { broker, session, .. }: Call, Delete { group }: Delete) -> Result<(), Refused> {
-    Ok(apply(&broker, &session, AdminChange::DeleteGroup(group)).await?)
 }
 
 fn sees(session: &Session, backlog: &Backlog) -> bool {

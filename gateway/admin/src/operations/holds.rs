@@ -85,6 +85,7 @@ pub enum HoldCommandError {
 }
 
 impl AdminCommand for HoldCommand {
+    type Done = String;
     type Error = HoldCommandError;
 
     fn change(&self, _: &Broker) -> Option<Change> {

@@ -164,6 +164,7 @@ pub enum InvitationError {
 }
 
 impl AdminCommand for InvitationCommand {
+    type Done = String;
     type Error = InvitationError;
 
     fn change(&self, _: &Broker) -> Option<Change> {

@@ -1,19 +1,20 @@
-//! With these operations the web page changes topics, groups, passwords and ACLs, as Kafka's admin tools do.
+//! The commands for topics, groups, passwords and ACLs make their changes with the code of Kafka's admin requests. That
+//! code checks the permission and writes the audit line, so that a command and a Kafka request behave alike.
 
-use crate::dispatch::{AdminCommand, Applying, Authorised};
-use waybill_broker::audit::Change;
-use waybill_broker::broker::Broker;
+use crate::dispatch::{Applying, Authorised, CommandError};
+use crate::reply::Refused;
 use waybill_kafka::api::direct::{self, AdminChange, ChangeError};
 
-/// The change runs the code of the matching Kafka request, which checks the permission and writes the audit line.
-impl AdminCommand for AdminChange {
-    type Error = ChangeError;
+/// Makes a change as the matching Kafka request would.
+pub(super) fn apply(Authorised { broker, session, .. }: Authorised, change: AdminChange) -> Applying<ChangeError, ()> {
+    Box::pin(async move { direct::apply(&broker, &session, change).await })
+}
 
-    fn change(&self, _: &Broker) -> Option<Change> {
-        None
-    }
-
-    fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<ChangeError> {
-        Box::pin(async move { direct::apply(&broker, &session, self).await.map(|()| "done".into()) })
+impl From<CommandError<ChangeError>> for Refused {
+    fn from(error: CommandError<ChangeError>) -> Self {
+        match error {
+            CommandError::Denied(failure) => Refused::denied(failure),
+            CommandError::Failed(error) => error.into(),
+        }
     }
 }

@@ -80,6 +80,7 @@ enum State {
 }
 
 impl AdminCommand for GivingUp {
+    type Done = String;
     type Error = GivingUpError;
 
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {

@@ -10,6 +10,7 @@
 //! 4. If the HTTP port serves it, describe it in `docs/reference/http-api.md`.
 
 pub mod access;
+pub mod acls;
 pub mod alerts;
 pub mod audit;
 pub mod backups;

@@ -129,6 +129,7 @@ pub enum PartnerError {
 }
 
 impl AdminCommand for PartnerCommand {
+    type Done = String;
     type Error = PartnerError;
 
     fn change(&self, _: &Broker) -> Option<Change> {

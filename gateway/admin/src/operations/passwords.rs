@@ -2,10 +2,11 @@
 //!
 //! It needs the same permissions as Kafka's AlterUserScramCredentials.
 
-use crate::dispatch::{Call, Question};
+use super::kafka;
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Question};
 use crate::reply::Refused;
 use serde::{Deserialize, Serialize};
-use waybill_kafka::api::direct::{AdminChange, apply};
+use waybill_kafka::api::direct::{AdminChange, ChangeError};
 use waybill_ledger::organisation::AclOperation;
 
 /// Creates, changes or deletes a user.
@@ -22,10 +23,17 @@ impl Question for SetPassword {
     type Answer = ();
 }
 
-pub(super) async fn set(
-    Call { broker, session, .. }: Call,
-    SetPassword { user, password }: SetPassword,
-) -> Result<(), Refused> {
-    session.cluster(AclOperation::Alter).map_err(Refused::denied)?;
-    apply(&broker, &session, AdminChange::SetPassword(user, password)).await.map_err(Refused::conflict)
+impl AdminCommand for SetPassword {
+    type Done = ();
+    type Error = ChangeError;
+
+    fn apply(self, authorised: Authorised) -> Applying<ChangeError, ()> {
+        kafka::apply(authorised, AdminChange::SetPassword(self.user, self.password))
+    }
+}
+
+pub(super) async fn set(call: Call, command: SetPassword) -> Result<(), Refused> {
+    // Check the permission first, so that a denial has status 403 and every other failure has 409.
+    call.session.cluster(AclOperation::Alter).map_err(Refused::denied)?;
+    call.run(command).await.map_err(Refused::conflict)
 }

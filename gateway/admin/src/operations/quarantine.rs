@@ -83,6 +83,7 @@ pub enum DecidingError {
 }
 
 impl AdminCommand for Deciding {
+    type Done = String;
     type Error = DecidingError;
 
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {

@@ -22,6 +22,7 @@ pub enum Recovering {
 pub struct RecoveringError(waybill_node::branches::Failure);
 
 impl AdminCommand for Recovering {
+    type Done = String;
     type Error = RecoveringError;
 
     fn change(&self, broker: &Broker) -> Option<Change> {

@@ -8,26 +8,53 @@
 //! | `json(f)` | `f` reads the request from the call, and returns its answer, which is indented for people |
 //! | `raw(f)` | `f` reads the request from the call, and writes the response: a report, bytes or a stream |
 //!
-//! A handler other than `command` must itself tell the audit log what it changes.
+//! # Changes
+//! A change is an [`AdminCommand`], whose type has its audit line and its errors. Every way in passes it to
+//! [`execute`](crate::dispatch::execute). The web page calls that function directly, because the rest of the dispatcher
+//! only serves HTTP requests. A command's row has a handler other than `command` if its body or its answer has another
+//! form, or if a user must be denied before the body is read. A request that makes several changes, or that starts a
+//! stream, executes the commands whose rows say `part_of`.
+//!
+//! # Exceptions
+//! In these cases the operation's own code writes the audit line, and the row names that line with `logging`.
+//!
+//! - Where a row says `AsKafka` or `ByFiles`, the code of the Kafka or S3 request authorises and audits, so that both
+//!   behave alike. A declaration's steps that remove ACLs or change grants call such code too. Writing records and
+//!   files is no command, since the audit log counts it as access.
+//! - S3 keys are no commands. The line of a new key has the id that the change produces, a revocation's permission
+//!   depends on an owner who must first be read from the ledger, and their denials record no attempted change.
+//! - Exports of content, and searches, change nothing. They write their line once they have found what they export.
+//! - [`files::Rewrite`] and [`files::RewriteVersion`] end in the same code, but the command line finds the file by its
+//!   name and the web page by its offset alone.
 
 use super::network::{hiding, member_limits, proposals, rules, takeovers, unpulled};
 use super::{
-    access, alerts, audit, backups, cards, contracts, declaration, delivery, detector, erasures, events, feeds, files,
-    groups, health, holds, invitations, keys, losses, metrics, network, partners, passwords, quarantine, receipts,
-    records, recovery, search, statements, topics,
+    access, acls, alerts, audit, backups, cards, contracts, declaration, delivery, detector, erasures, events, feeds,
+    files, groups, health, holds, invitations, keys, losses, metrics, network, partners, passwords, quarantine,
+    receipts, records, recovery, search, statements, topics,
 };
-use crate::dispatch::Needs::{self, ByCommand, Cluster, Grants, SuperUser, Topics};
-use crate::dispatch::route::{as_user, at_port, get, on_page, post};
-use crate::dispatch::{AdminCommand, Call, Encoded, Entry, Handler, Operation, Question, Request, Route};
+use crate::dispatch::Needs::{
+    self, AsKafka, ByCommand, ByFiles, ByHandler, Cluster, ForEachItem, Grants, SuperUser, Topics,
+};
+use crate::dispatch::Permission::{OnCluster, OnFile, OnGroup, OnTopic};
+use crate::dispatch::route::{as_user, at_port, get, on_page, part_of, post};
+use crate::dispatch::{
+    AdminCommand, Applying, Call, CommandError, Encoded, Entry, Handler, Operation, Question, Request, Route,
+};
 use crate::reply::{self, Refused, Reply};
 use serde::de::DeserializeOwned;
 use waybill_consensus::node::Awaited::{Countersignature, Evidence};
-use waybill_kafka::api::direct::AdminChange;
+use waybill_ledger::organisation::AclOperation::{Alter, AlterConfigs, Create, Delete, Describe, Read, Write};
 
 const APPLY: Needs = SuperUser("apply or export a file");
 const BACK_UP: Needs = SuperUser("take a backup");
 const CHANGE_NETWORK: Needs = SuperUser("change the network");
 const TAKE_OVER: Needs = SuperUser("take over ledgers");
+const PRODUCE: Needs = AsKafka("Produce", &[OnTopic(Write)]);
+const FETCH: Needs = AsKafka("Fetch", &[OnTopic(Read)]);
+const READ_FILES: Needs = ByFiles(&[OnTopic(Read)]);
+const WRITE_FILES: Needs = ByFiles(&[OnTopic(Write)]);
+const REWRITE_FILES: Needs = ByFiles(&[OnTopic(Read), OnTopic(Alter)]);
 
 /// Implements [`Operation`] for the type of each row, and lists the rows that have a handler in `ENTRIES`.
 macro_rules! table {
@@ -82,7 +109,7 @@ table! {
     detector::ShowDetector => at_port("/v1/detector"), raw(detector::tell);
     health::ShowStatus => get("/v1/status", Cluster), json(health::status);
     alerts::ListAlerts => get("/v1/alerts", Cluster), raw(alerts::list);
-    alerts::Expecting => post("/v1/alerts", ByCommand), command;
+    alerts::Expecting => post("/v1/alerts", ByCommand(&[OnCluster(Alter)])), command;
 
     // Receipts and audits.
     receipts::OfRange => get("/v1/receipts/{topic}", Topics).awaiting(Countersignature),
@@ -90,10 +117,14 @@ table! {
     receipts::OfOffset => get("/v1/receipts/{topic}/{partition}/{offset}", Topics).awaiting(Countersignature),
         raw(receipts::evidence::of_offset);
     receipts::OfFork => get("/v1/forks/{topic}/{partition}", Topics), raw(receipts::evidence::of_fork);
-    receipts::OfRecords => as_user("/v1/receipts/records").and_at("/v1/receipts/listed"), raw(receipts::of_records);
-    receipts::OfFile => as_user("/v1/receipts/file").and_at("/v1/receipts/file-version"), raw(receipts::of_file);
-    receipts::OwnCopy => as_user("/v1/receipts/own-copy"), raw(receipts::own_copy::send_copy);
-    receipts::SignedGenesis => as_user("/v1/receipts/genesis"), question(receipts::signed_genesis);
+    receipts::OfRecords => as_user("/v1/receipts/records", ByHandler(&[OnTopic(Read)]))
+        .logging(&["topic receipt"]).and_at("/v1/receipts/listed"), raw(receipts::of_records);
+    receipts::OfFile => as_user("/v1/receipts/file", ByHandler(&[OnFile]))
+        .logging(&["file receipt"]).and_at("/v1/receipts/file-version"), raw(receipts::of_file);
+    receipts::OwnCopy => as_user("/v1/receipts/own-copy", ByHandler(&[OnTopic(Read)])).logging(&["file own-copy"]),
+        raw(receipts::own_copy::send_copy);
+    receipts::SignedGenesis => as_user("/v1/receipts/genesis", ByHandler(&[OnTopic(Describe)])),
+        question(receipts::signed_genesis);
     statements::ExportStatement => get("/v1/statement", Topics).awaiting_partner(Countersignature),
         raw(statements::send);
     audit::ListDeliveries => get("/v1/audit", Topics).and_at("/v1/audit/{topic}").awaiting(Evidence),
@@ -115,35 +146,40 @@ table! {
     feeds::ListFeeds => get("/v1/feeds", Cluster), json(feeds::list);
     feeds::FeedCommand => post("/v1/feeds", SuperUser("change how the organisation reads a topic")), command;
     declaration::ShowDeclaration => get("/v1/declaration", APPLY), json(declaration::state::show);
-    declaration::Step => post("/v1/declaration", APPLY), raw(declaration::state::take_step);
+    declaration::Step => post("/v1/declaration", APPLY).logging(&["acl create", "acl delete"]),
+        raw(declaration::steps::take);
+    declaration::steps::SetQuota => part_of::<declaration::Step>();
 
     // Contracts, and the batches that they quarantine.
     contracts::ListContracts => get("/v1/contracts", Topics), raw(contracts::list);
-    contracts::Installing => post("/v1/contracts", ByCommand), command;
-    contracts::Unbinding => post("/v1/contract-removals", ByCommand), command;
+    contracts::Installing => post("/v1/contracts", ByCommand(&[OnCluster(Alter), OnTopic(AlterConfigs)])), command;
+    contracts::Unbinding => post("/v1/contract-removals", ByCommand(&[OnTopic(AlterConfigs)])), command;
     quarantine::ListQuarantined => get("/v1/holds/{topic}", Topics), raw(quarantine::quarantined);
-    quarantine::Deciding => post("/v1/holds", ByCommand), raw(quarantine::decide_as_named_user);
+    quarantine::Deciding => post("/v1/holds", ByCommand(&[OnTopic(Alter)])), raw(quarantine::decide_as_named_user);
 
     // Payloads that were not delivered, must be erased, or are lost.
     delivery::ShowDelivery => get("/v1/delivery/{topic}", Topics).awaiting(Evidence), raw(delivery::tell);
-    delivery::DeliveryCommand => post("/v1/delivery", ByCommand), command;
+    delivery::DeliveryCommand => post("/v1/delivery", ByCommand(&[OnTopic(Alter)])), command;
     erasures::ListErasures => get("/v1/erasures/{topic}", Topics).awaiting(Evidence), raw(erasures::tell);
-    erasures::Erasing => post("/v1/erasures", ByCommand), command;
+    erasures::Erasing => post("/v1/erasures", ByCommand(&[OnTopic(Delete)])), command;
     losses::ListLosses => get("/v1/losses", Topics), raw(losses::tell);
-    losses::GivingUp => post("/v1/losses", ByCommand), command;
+    losses::GivingUp => post("/v1/losses", ByCommand(&[OnTopic(Delete)])), command;
 
     // Backups and recovery.
     backups::TakeBackup<'_> => post("/v1/backup", BACK_UP).awaiting(Countersignature), raw(backups::send);
+    backups::BeginBackup => part_of::<backups::TakeBackup>();
     backups::BackedUp => post("/v1/backed-up", BACK_UP), raw(backups::note);
     backups::Confirming => post("/v1/restored", SuperUser("confirm a restore")), command;
     recovery::Recovering => post("/v1/recovery", SuperUser("recover a node")), command;
     takeovers::PlanFounding => get("/v1/founding", TAKE_OVER), json(takeovers::plan_founding);
     takeovers::PlanTakeovers => get("/v1/takeovers", TAKE_OVER), json(takeovers::plan);
     takeovers::TakeOver => post("/v1/takeovers", TAKE_OVER).signed_by_root(), json(takeovers::apply);
+    takeovers::TakeOverPartition => part_of::<takeovers::TakeOver>();
 
     // The network of organisations.
     network::ListChanges => get("/v1/network", Cluster), raw(network::tell);
     network::SubmitChanges<'_> => post("/v1/network", CHANGE_NETWORK).signed_by_root(), raw(network::take);
+    network::SubmitChange => part_of::<network::SubmitChanges>();
     proposals::ListProposals => get("/v1/proposals", Cluster), json(proposals::tell);
     proposals::ProposalCommand => post("/v1/proposals", CHANGE_NETWORK), command;
     invitations::ShowInviter => get("/v1/invitations", Cluster), json(invitations::inviter);
@@ -159,51 +195,67 @@ table! {
     cards::ListCards => get("/v1/cards", Cluster), json(cards::tell);
     cards::Publishing => post("/v1/cards", Grants), command;
 
-    // Users and their credentials.
-    keys::Create => as_user("/v1/keys/create"), question(keys::create);
-    keys::List => as_user("/v1/keys/list"), question(keys::list);
-    keys::Revoke => as_user("/v1/keys/revoke"), question(keys::revoke);
-    passwords::SetPassword => as_user("/v1/passwords"), question(passwords::set);
+    // Users and their credentials. A user's own keys need no permission, except to create one without a password.
+    keys::Create => as_user("/v1/keys/create", ByHandler(&[OnCluster(Alter)])).logging(&["user create-key"]),
+        question(keys::create);
+    keys::List => as_user("/v1/keys/list", ByHandler(&[OnCluster(Describe)])), question(keys::list);
+    keys::Revoke => as_user("/v1/keys/revoke", ByHandler(&[OnCluster(Alter)])).logging(&["user revoke-key"]),
+        question(keys::revoke);
+    passwords::SetPassword => as_user("/v1/passwords", AsKafka("AlterUserScramCredentials", &[OnCluster(Alter)]))
+        .logging(&["user set-password", "user delete-password"]), question(passwords::set);
+    // An ACL for a partner is a grant, and also needs what `Grants` stands for.
+    acls::Create => on_page(AsKafka("CreateAcls", &[OnCluster(Alter)])).logging(&["acl create"]);
+    acls::Delete => on_page(AsKafka("DeleteAcls", &[OnCluster(Alter)])).logging(&["acl delete"]);
 
-    // Topics, their records, and groups.
-    topics::List => as_user("/v1/topics/list"), question(topics::list);
-    topics::Describe => as_user("/v1/topics/describe"), question(topics::describe);
-    topics::Create => as_user("/v1/topics/create"), question(topics::create);
-    topics::Configure => as_user("/v1/topics/configure"), question(topics::configure);
-    topics::AddPartitions => as_user("/v1/topics/add-partitions"), question(topics::add_partitions);
-    topics::Delete => as_user("/v1/topics/delete"), question(topics::delete);
-    records::OpenToWrite => as_user("/v1/records/open-to-write"), question(records::open_to_write);
-    records::WriteBatches => as_user("/v1/records/write"), raw(records::write);
-    records::OpenToRead => as_user("/v1/records/open-to-read"), question(records::open_to_read);
-    records::Read => as_user("/v1/records/read"), raw(records::read);
-    search::Search => as_user("/v1/find"), question(search::step);
-    groups::List => as_user("/v1/groups/list"), question(groups::list);
-    groups::Describe => as_user("/v1/groups/describe"), question(groups::describe);
-    groups::FindCoordinator => as_user("/v1/groups/coordinator"), question(groups::find_coordinator);
-    groups::Reset => as_user("/v1/groups/reset"), question(groups::reset);
-    groups::Delete => as_user("/v1/groups/delete"), question(groups::delete);
-    AdminChange => on_page();
+    // Topics, their records, and groups. `Create` on the cluster also lets a user create any topic.
+    topics::List => as_user("/v1/topics/list", ForEachItem(OnTopic(Describe))), question(topics::list);
+    topics::Describe => as_user("/v1/topics/describe", ByHandler(&[OnTopic(Describe)])), question(topics::describe);
+    topics::Create => as_user("/v1/topics/create", AsKafka("CreateTopics", &[OnTopic(Create)]))
+        .logging(&["topic create"]), question(run);
+    topics::Configure => as_user("/v1/topics/configure", AsKafka("IncrementalAlterConfigs", &[OnTopic(AlterConfigs)]))
+        .logging(&["topic configure"]), question(topics::configure);
+    topics::AddPartitions => as_user("/v1/topics/add-partitions", AsKafka("CreatePartitions", &[OnTopic(Alter)]))
+        .logging(&["topic add-partitions"]), question(run);
+    topics::Delete => as_user("/v1/topics/delete", AsKafka("DeleteTopics", &[OnTopic(Delete)]))
+        .logging(&["topic delete", "name free"]), question(topics::delete);
+    records::OpenToWrite => as_user("/v1/records/open-to-write", PRODUCE).logging(&["topic create"]),
+        question(records::open_to_write);
+    records::WriteBatches => as_user("/v1/records/write", PRODUCE), raw(records::write);
+    records::OpenToRead => as_user("/v1/records/open-to-read", FETCH), question(records::open_to_read);
+    records::Read => as_user("/v1/records/read", FETCH), raw(records::read);
+    search::Search => as_user("/v1/find", ByHandler(&[OnTopic(Read)])).logging(&["topic find"]), question(search::step);
+    groups::List => as_user("/v1/groups/list", ForEachItem(OnGroup(Describe))), question(groups::list);
+    groups::Describe => as_user("/v1/groups/describe", ByHandler(&[OnGroup(Describe)])), question(groups::describe);
+    groups::FindCoordinator => as_user("/v1/groups/coordinator", ByHandler(&[OnGroup(Describe)])),
+        question(groups::find_coordinator);
+    groups::Reset => as_user("/v1/groups/reset", AsKafka("OffsetCommit", &[OnGroup(Read), OnTopic(Read)]))
+        .logging(&["group reset-offsets"]), question(run);
+    groups::Delete => as_user("/v1/groups/delete", AsKafka("DeleteGroups", &[OnGroup(Delete)]))
+        .logging(&["group delete"]), question(run);
 
-    // Files.
-    files::Prepare => as_user("/v1/files/prepare"), question(files::sending::prepare);
-    files::PutSmall => as_user("/v1/files/put"), raw(files::staging::put);
-    files::StageSmall => as_user("/v1/files/stage-small"), raw(files::staging::stage_small);
-    files::Stage => as_user("/v1/files/stage"), question(files::staging::stage);
-    files::Submit => as_user("/v1/files/submit"), raw(files::staging::submit);
-    files::Begin => as_user("/v1/files/begin"), question(files::sending::begin);
-    files::Append => as_user("/v1/files/write"), raw(files::sending::write);
-    files::Complete => as_user("/v1/files/complete"), question(files::sending::complete);
-    files::Remove => as_user("/v1/files/remove"), question(files::sending::remove);
-    files::Watch => as_user("/v1/files/watch"), question(files::reading::watch);
-    files::Find => as_user("/v1/files/find"), question(files::reading::find);
-    files::List => as_user("/v1/files/list"), question(files::reading::list);
-    files::Read => as_user("/v1/files/read"), raw(files::reading::read);
-    files::ReadSmall => as_user("/v1/files/read-small"), raw(files::reading::read_small);
-    files::ListVersions => as_user("/v1/files/versions"), question(files::history::list);
-    files::FindVersion => as_user("/v1/files/find-version"), question(files::history::find);
-    files::Log => as_user("/v1/files/log"), question(files::history::log);
-    files::Rewrite => as_user("/v1/files/rewrite"), question(files::history::rewrite);
-    files::RewriteVersion => on_page();
+    // Files. `Prepare` also needs `Create` if the topic is new, and `Remove` needs `Delete` if it erases.
+    files::Prepare => as_user("/v1/files/prepare", WRITE_FILES).logging(&["topic create"]),
+        question(files::sending::prepare);
+    files::PutSmall => as_user("/v1/files/put", WRITE_FILES), raw(files::staging::put);
+    files::StageSmall => as_user("/v1/files/stage-small", WRITE_FILES), raw(files::staging::stage_small);
+    files::Stage => as_user("/v1/files/stage", WRITE_FILES), question(files::staging::stage);
+    files::Submit => as_user("/v1/files/submit", WRITE_FILES), raw(files::staging::submit);
+    files::Begin => as_user("/v1/files/begin", WRITE_FILES), question(files::sending::begin);
+    files::Append => as_user("/v1/files/write", WRITE_FILES), raw(files::sending::write);
+    files::Complete => as_user("/v1/files/complete", WRITE_FILES), question(files::sending::complete);
+    files::Remove => as_user("/v1/files/remove", WRITE_FILES).logging(&["file erase"]),
+        question(files::sending::remove);
+    files::Watch => as_user("/v1/files/watch", ByFiles(&[OnFile])), question(files::reading::watch);
+    files::Find => as_user("/v1/files/find", ByFiles(&[OnFile])), question(files::reading::find);
+    files::List => as_user("/v1/files/list", READ_FILES), question(files::reading::list);
+    files::Read => as_user("/v1/files/read", READ_FILES), raw(files::reading::read);
+    files::ReadSmall => as_user("/v1/files/read-small", READ_FILES), raw(files::reading::read_small);
+    files::ListVersions => as_user("/v1/files/versions", READ_FILES), question(files::history::list);
+    files::FindVersion => as_user("/v1/files/find-version", READ_FILES), question(files::history::find);
+    files::Log => as_user("/v1/files/log", READ_FILES), question(files::history::log);
+    files::Rewrite => as_user("/v1/files/rewrite", REWRITE_FILES).logging(&["file rewrite"]),
+        question(files::history::rewrite);
+    files::RewriteVersion => on_page(REWRITE_FILES).logging(&["file rewrite"]);
 }
 
 /// Returns the routes of all operations that are served over HTTP.
@@ -216,9 +268,14 @@ pub(crate) fn find(method: &str, path: &str) -> Option<(&'static Entry, Vec<Stri
     ENTRIES.iter().find_map(|entry| Some((entry, entry.route.parameters_in(method, path)?)))
 }
 
-async fn run_command<C: AdminCommand + DeserializeOwned>(mut call: Call) -> Reply {
+async fn run_command<C: AdminCommand<Done = String> + DeserializeOwned>(mut call: Call) -> Reply {
     let command: C = call.command().await?;
     call.execute(command).await
+}
+
+/// Answers a question with the result of the command that it is.
+fn run<C: AdminCommand>(call: Call, command: C) -> Applying<CommandError<C::Error>, C::Done> {
+    call.run(command)
 }
 
 async fn answer_in_json<Q: Question>(answering: impl Future<Output = Result<Q::Answer, Refused>>) -> Reply {

@@ -4,14 +4,15 @@
 
 pub use crate::topics::stored_size;
 
-use crate::dispatch::{Call, Question};
+use super::kafka;
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Question};
 use crate::reply::{Refused, refused};
 use crate::topics::{self, Usage, Writability};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_broker::access::Session;
 use waybill_broker::broker::Broker;
-use waybill_kafka::api::direct::{AdminChange, apply};
+use waybill_kafka::api::direct::{AdminChange, ChangeError, apply};
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::names::NamedTopic;
 use waybill_node::policy::NewTopic;
@@ -35,7 +36,7 @@ pub struct Describe {
 }
 
 /// Creates a topic. Needs `Create` on the topic or the cluster.
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Create {
     /// The new topic's name.
@@ -201,6 +202,45 @@ impl Question for Delete {
     type Answer = Deleted;
 }
 
+impl AdminCommand for Create {
+    type Done = Created;
+    type Error = ChangeError;
+
+    fn apply(self, authorised: Authorised) -> Applying<ChangeError, Created> {
+        Box::pin(create(authorised, self))
+    }
+}
+
+impl AdminCommand for Configure {
+    type Done = ();
+    type Error = ChangeError;
+
+    fn apply(self, authorised: Authorised) -> Applying<ChangeError, ()> {
+        kafka::apply(authorised, AdminChange::ConfigureTopic(self.topic, self.settings))
+    }
+}
+
+impl AdminCommand for AddPartitions {
+    type Done = ();
+    type Error = ChangeError;
+
+    fn apply(self, authorised: Authorised) -> Applying<ChangeError, ()> {
+        kafka::apply(authorised, AdminChange::AddPartitions(self.topic, self.partitions))
+    }
+}
+
+impl AdminCommand for Delete {
+    type Done = ();
+    type Error = ChangeError;
+
+    fn apply(self, authorised: Authorised) -> Applying<ChangeError, ()> {
+        if !self.is_applied {
+            return Box::pin(async { Ok(()) });
+        }
+        kafka::apply(authorised, AdminChange::DeleteTopic(self.topic))
+    }
+}
+
 pub(super) async fn list(Call { broker, session, .. }: Call, List {}: List) -> Result<Vec<Summary>, Refused> {
     Ok(blocking(move || {
         let mut topics = session.topics(AclOperation::Describe);
@@ -224,7 +264,7 @@ pub(super) async fn describe(
     Ok(blocking(move || description(&broker, &session, &named)).await)
 }
 
-pub(super) async fn create(Call { broker, session, .. }: Call, asked: Create) -> Result<Created, Refused> {
+async fn create(Authorised { broker, session, .. }: Authorised, asked: Create) -> Result<Created, ChangeError> {
     let Create { topic, partitions, replication_factor, settings, may_exist } = asked;
     let new = NewTopic {
         partitions: partitions.unwrap_or(-1),
@@ -241,41 +281,28 @@ pub(super) async fn create(Call { broker, session, .. }: Call, asked: Create) ->
         Err(error) if may_exist && error.refusal == Refusal::TopicExists => {
             Ok(Created { is_new: false, partition_count: None, without_effect: BTreeMap::new() })
         }
-        Err(error) => Err(error.into()),
+        Err(error) => Err(error),
     }
 }
 
-pub(super) async fn configure(
-    Call { broker, session, .. }: Call,
-    Configure { topic, settings }: Configure,
-) -> Result<BTreeMap<String, String>, Refused> {
+pub(super) async fn configure(call: Call, command: Configure) -> Result<BTreeMap<String, String>, Refused> {
+    let topic = command.topic.clone();
+    let names: Vec<_> = command.settings.iter().map(|(name, _)| name.clone()).collect();
     // Refuse unknown settings here. Kafka lets one be deleted, and the command would then report a change.
-    settings.iter().try_for_each(|(name, _)| known_setting(name).map(drop)).map_err(Refused::bad_request)?;
-    apply(&broker, &session, AdminChange::ConfigureTopic(topic.clone(), settings.clone())).await?;
-    Ok(without_effect(&session, &topic, settings.into_iter().map(|(name, _)| name)))
+    names.iter().try_for_each(|name| known_setting(name).map(drop)).map_err(Refused::bad_request)?;
+    call.run(command).await?;
+    Ok(without_effect(&call.session, &topic, names.into_iter()))
 }
 
-pub(super) async fn add_partitions(
-    Call { broker, session, .. }: Call,
-    AddPartitions { topic, partitions }: AddPartitions,
-) -> Result<(), Refused> {
-    Ok(apply(&broker, &session, AdminChange::AddPartitions(topic, partitions)).await?)
-}
-
-pub(super) async fn delete(
-    Call { broker, session, .. }: Call,
-    Delete { topic, is_applied }: Delete,
-) -> Result<Deleted, Refused> {
-    let named = session.topic(&topic, AclOperation::Delete).map_err(refused)?;
+pub(super) async fn delete(call: Call, command: Delete) -> Result<Deleted, Refused> {
+    let named = call.session.topic(&command.topic, AclOperation::Delete).map_err(refused)?;
     let deleted = if named.is_awaited() || named.is_bound() {
         Deleted::Name(named.is_bound().then(|| named.topic.owner.to_string()))
     } else {
-        let broker = broker.clone();
+        let broker = call.broker.clone();
         Deleted::Topic(blocking(move || summary(&broker, &named)).await)
     };
-    if is_applied {
-        apply(&broker, &session, AdminChange::DeleteTopic(topic)).await?;
-    }
+    call.run(command).await?;
     Ok(deleted)
 }
 

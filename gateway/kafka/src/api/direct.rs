@@ -49,9 +49,6 @@ pub enum AdminChange {
     AddPartitions(String, i32),
     /// Deletes a topic with all its records.
     DeleteTopic(String),
-    /// Resets the offsets of a group that has no members, either in one partition of a topic or, with `None`, in all of
-    /// them.
-    ResetOffsets(String, (String, Option<i32>), Position),
     /// Deletes a group that has no members.
     DeleteGroup(String),
     /// Sets a user's password for both SCRAM mechanisms. Without a password, the user is deleted.
@@ -93,7 +90,7 @@ pub fn apply<'a>(
     Box::pin(async move { dispatch(broker, session, change).await.map_err(|failure| explained(broker, failure)) })
 }
 
-/// Returns where [`AdminChange::ResetOffsets`] would put a group in each partition. If `is_applied` is true, it also
+/// Returns where a reset of its offsets would put a group in each partition. If `is_applied` is true, it also
 /// moves the group there.
 pub fn reset<'a>(
     broker: &'a Broker,
@@ -141,9 +138,6 @@ async fn dispatch(broker: &Broker, session: &Session, change: AdminChange) -> Re
         }
         AdminChange::DeleteTopic(name) => {
             topics.delete(session, &session.topic(&name, AclOperation::Delete)?, TIMEOUT).await
-        }
-        AdminChange::ResetOffsets(group, (topic, partition), to) => {
-            reset_offsets(broker, session, OffsetReset { group, topic, partition, to }, true).await.map(drop)
         }
         AdminChange::DeleteGroup(name) => {
             session.known_group(&name, AclOperation::Delete)?;

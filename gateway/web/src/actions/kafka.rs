@@ -8,11 +8,11 @@ use crate::request::{Fields, link};
 use crate::viewer::Viewer;
 use std::fmt::Debug;
 use std::sync::Arc;
+use waybill_admin::operations::passwords::SetPassword;
+use waybill_admin::operations::{acls, groups, topics};
 use waybill_broker::access::CLUSTER;
 use waybill_broker::broker::Broker;
-use waybill_kafka::api::direct::AdminChange;
 use waybill_ledger::organisation::{Acl, AclOperation, PatternKind, ResourceKind};
-use waybill_node::policy::NewTopic;
 use waybill_node::policy::settings::known_setting;
 
 pub(super) async fn perform(
@@ -21,85 +21,93 @@ pub(super) async fn perform(
     form: &Fields,
     path: &str,
 ) -> Result<Done, ActionError> {
-    let (change, mut sentence) = parse(form, path)?;
-    if let AdminChange::CreateAcl(acl) = &change
-        && let Some(user) = acl.principal.strip_prefix("User:").filter(|user| *user != "*")
-        && broker.ledgers.organisation().users().iter().all(|(known, _)| known != user)
-    {
-        sentence += &format!(" Note that no user with a password is called “{user}”.");
-    }
-    let next = match &change {
-        AdminChange::CreateTopic(new) => Some(link("/ui/topic", &[("name", &new.name)])),
-        AdminChange::DeleteTopic(_) => Some("/ui/topics".into()),
-        AdminChange::DeleteGroup(_) => Some("/ui/groups".into()),
-        _ => None,
-    };
-    execute(broker, viewer, change).await?;
-    // The user may be unable to see the new topic, since `Create` does not imply `Describe`.
-    let is_hidden = path == CREATE_TOPIC && viewer.topic(form.text("topic").trim()).is_err();
-    Ok(Done { next: next.filter(|_| !is_hidden), ..sentence.into() })
-}
-
-/// The change that a form asks for, and what to say once it is made.
-fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), ActionError> {
     let topic = form.text("topic").trim();
     let group = form.text("group");
     let user = form.text("user");
-    Ok(match path {
-        CREATE_TOPIC => (AdminChange::CreateTopic(new_topic(form)?), format!("Created the topic {topic}.")),
+    let mut next = None;
+    let sentence = match path {
+        CREATE_TOPIC => {
+            execute(broker, viewer, new_topic(form)?).await?;
+            // The user may be unable to see the new topic, since `Create` does not imply `Describe`.
+            next = viewer.topic(topic).is_ok().then(|| link("/ui/topic", &[("name", &topic)]));
+            format!("Created the topic {topic}.")
+        }
         CONFIGURE_TOPIC => {
             let name = form.text("setting").trim();
             let value = Some(form.text("value").trim()).filter(|it| !it.is_empty());
             // Refuse unknown settings here. Kafka lets one be deleted, and the page would then report a change.
             known_setting(name).map_err(ActionError::UnknownSetting)?;
-            let done = format!("{name} of {topic} is now {}.", value.unwrap_or("the default"));
-            (AdminChange::ConfigureTopic(topic.into(), vec![(name.into(), value.map(Into::into))]), done)
+            let settings = vec![(name.into(), value.map(Into::into))];
+            execute(broker, viewer, topics::Configure { topic: topic.into(), settings }).await?;
+            format!("{name} of {topic} is now {}.", value.unwrap_or("the default"))
         }
         ADD_PARTITIONS => {
-            let count = form.number("partitions")?;
-            (AdminChange::AddPartitions(topic.into(), count), format!("{topic} now has {count} partitions."))
+            let partitions = form.number("partitions")?;
+            execute(broker, viewer, topics::AddPartitions { topic: topic.into(), partitions }).await?;
+            format!("{topic} now has {partitions} partitions.")
         }
         DELETE_TOPIC if form.text("confirmation").trim() != topic => {
             return Err(ActionError::DeletionUnconfirmed(topic.into()));
         }
-        DELETE_TOPIC => (AdminChange::DeleteTopic(topic.into()), format!("Deleted the topic {topic}.")),
-        RESET_OFFSETS => {
-            let place = (topic.into(), form.optional("partition")?);
-            let to = form.text("to").trim().parse()?;
-            (
-                AdminChange::ResetOffsets(group.into(), place, to),
-                format!("Reset the offsets of {group} in {topic}, to those shown below."),
-            )
+        DELETE_TOPIC => {
+            execute(broker, viewer, topics::Delete { topic: topic.into(), is_applied: true }).await?;
+            next = Some("/ui/topics".into());
+            format!("Deleted the topic {topic}.")
         }
-        DELETE_GROUP => (AdminChange::DeleteGroup(group.into()), format!("Deleted the group {group}.")),
+        RESET_OFFSETS => {
+            let partition = form.optional("partition")?;
+            let to = form.text("to").trim().parse()?;
+            let reset = groups::Reset { group: group.into(), topic: topic.into(), partition, to, is_applied: true };
+            execute(broker, viewer, reset).await?;
+            format!("Reset the offsets of {group} in {topic}, to those shown below.")
+        }
+        DELETE_GROUP => {
+            execute(broker, viewer, groups::Delete { group: group.into() }).await?;
+            next = Some("/ui/groups".into());
+            format!("Deleted the group {group}.")
+        }
         SET_PASSWORD => {
             let user = user.trim().trim_start_matches("User:");
-            let password = form.text("password").to_owned();
-            (AdminChange::SetPassword(user.into(), Some(password)), format!("Set the password of {user}."))
+            let password = Some(form.text("password").to_owned());
+            execute(broker, viewer, SetPassword { user: user.into(), password }).await?;
+            format!("Set the password of {user}.")
         }
         DELETE_USER => {
-            (AdminChange::SetPassword(user.into(), None), format!("Deleted the user {user}. Their ACLs remain."))
+            execute(broker, viewer, SetPassword { user: user.into(), password: None }).await?;
+            format!("Deleted the user {user}. Their ACLs remain.")
         }
-        CREATE_ACL => (AdminChange::CreateAcl(as_typed(acl(form)?)?), "Added the ACL.".into()),
-        DELETE_ACL if form.text("principal").starts_with("Org:") => {
-            (AdminChange::DeleteAcl(acl(form)?), "Removed that permission. Other grants still apply.".into())
+        CREATE_ACL => create_acl(broker, viewer, as_typed(acl(form)?)?).await?,
+        DELETE_ACL => {
+            execute(broker, viewer, acls::Delete(acl(form)?)).await?;
+            let is_grant = form.text("principal").starts_with("Org:");
+            if is_grant { "Removed that permission. Other grants still apply." } else { "Removed the ACL." }.into()
         }
-        DELETE_ACL => (AdminChange::DeleteAcl(acl(form)?), "Removed the ACL.".into()),
         _ => return Err(ActionError::UnknownAction),
-    })
+    };
+    Ok(Done { next, ..sentence.into() })
 }
 
-fn new_topic(form: &Fields) -> Result<NewTopic, ActionError> {
+async fn create_acl(broker: &Arc<Broker>, viewer: &Viewer, acl: Acl) -> Result<String, ActionError> {
+    let mut sentence = String::from("Added the ACL.");
+    if let Some(user) = acl.principal.strip_prefix("User:").filter(|user| *user != "*")
+        && broker.ledgers.organisation().users().iter().all(|(known, _)| known != user)
+    {
+        sentence += &format!(" Note that no user with a password is called “{user}”.");
+    }
+    execute(broker, viewer, acls::Create(acl)).await?;
+    Ok(sentence)
+}
+
+fn new_topic(form: &Fields) -> Result<topics::Create, ActionError> {
     let mut settings: Vec<_> = form.pairs().filter(|(name, value)| name.contains('.') && !value.is_empty()).collect();
     for line in form.text("settings").lines().filter(|line| !line.trim().is_empty()) {
         settings.push(line.split_once('=').ok_or_else(|| ActionError::InvalidSetting(line.into()))?);
     }
-    Ok(NewTopic {
-        name: form.text("topic").trim().to_owned(),
-        partitions: form.optional("partitions")?.unwrap_or(-1),
-        replication_factor: -1,
-        assigned: None,
-        is_implicit: false,
+    Ok(topics::Create {
+        topic: form.text("topic").trim().to_owned(),
+        partitions: form.optional("partitions")?,
+        replication_factor: None,
+        may_exist: false,
         settings: settings.into_iter().map(|(name, value)| (name.trim().into(), value.trim().into())).collect(),
     })
 }

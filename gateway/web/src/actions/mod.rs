@@ -82,7 +82,7 @@ pub(crate) async fn perform(
     sentence.map(Done::from)
 }
 
-async fn execute(broker: &Arc<Broker>, viewer: &Viewer, command: impl AdminCommand) -> Result<String, ActionError> {
+async fn execute<C: AdminCommand>(broker: &Arc<Broker>, viewer: &Viewer, command: C) -> Result<C::Done, ActionError> {
     let session = viewer.session().map_err(ActionError::Denied)?;
     dispatch::execute(broker, session, command).await.map_err(|error| ActionError::Command(Box::new(error)))
 }

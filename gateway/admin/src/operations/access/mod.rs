@@ -140,6 +140,7 @@ pub enum AccessChange {
 }
 
 impl AdminCommand for AccessChange {
+    type Done = String;
     type Error = AccessError;
 
     fn change(&self, _: &Broker) -> Option<Change> {

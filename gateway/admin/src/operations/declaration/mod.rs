@@ -15,11 +15,13 @@
 //! | `scalars` | the ways in which TOML can write a value |
 //! | `wanted` | a file with its templates filled in, and validated |
 //! | `plan` | the steps from one state to another |
-//! | `state` | the node's side: reporting its current state, and taking a step |
+//! | `state` | the node's report of its current state |
+//! | `steps` | the node's code that takes a step |
 
 mod plan;
 mod scalars;
 pub(super) mod state;
+pub(super) mod steps;
 #[cfg(test)]
 mod tests;
 mod wanted;

@@ -1,37 +1,24 @@
-//! This module is the node's side of `waybill apply`.
-//!
-//! The node reports its current state in the form of a file, and takes the steps of a plan one at a time.
+//! This module reports the node's current state in the form of a file for `waybill apply`.
 
-use super::plan::{Step, entity_name, rate_name};
 use super::wanted::{DEFAULT_ENTITY, USER_PREFIX};
 use super::{Access, AclEntry, Budget, Declaration, FeedEntry, GrantEntry, QuotaEntry, TopicEntry};
-use crate::dispatch::{Call, Question, Request, execute};
+use crate::dispatch::{Call, Question, Request};
 use crate::feeds::lasting_name;
-use crate::reply::{Refused, Reply, text};
-use crate::wire::Hex;
+use crate::reply::Refused;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
 use waybill_broker::access::Session;
 use waybill_broker::access::rules::Rule;
-use waybill_broker::audit::{Change, Explain};
 use waybill_broker::broker::Broker;
-use waybill_kafka::api::direct;
-use waybill_kafka::api::direct::AdminChange;
-use waybill_ledger::organisation::{ACL_WILDCARD, Acl, Answer, Command, PatternKind, QuotaChange, QuotaKey};
+use waybill_ledger::organisation::{ACL_WILDCARD, Acl, PatternKind, QuotaKey};
 use waybill_ledger::state_machine::{Topic, described_by};
 use waybill_node::feeds::{self, Expectation};
 use waybill_node::ledgers::Ledgers;
-use waybill_node::policy::{NewTopic, settings};
-use waybill_protocol::error::{Failure, Refusal};
+use waybill_node::policy::settings;
 use waybill_types::OrgId;
 use waybill_types::access::{Grant, PartnerOperation};
 use waybill_types::calendar::utc;
-
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Shows the node's state in the form of a file for `waybill apply`.
 #[derive(Clone, Debug)]
@@ -67,12 +54,6 @@ pub(in crate::operations) async fn show(call: Call) -> Result<Current, Refused> 
     let broker = call.broker.clone();
     broker.ledgers.organisation_loaded().await.map_err(|_| Refused::conflict("most of our nodes do not answer"))?;
     Ok(current(&broker, &call.session))
-}
-
-pub(in crate::operations) async fn take_step(mut call: Call) -> Reply {
-    let step: Step = call.command().await?;
-    take(&call.broker, &call.session, step).await.map_err(Refused::conflict)?;
-    text("done")
 }
 
 fn current(broker: &Broker, session: &Session) -> Current {
@@ -187,47 +168,4 @@ fn quota_entries(ledgers: &Ledgers) -> Vec<QuotaEntry> {
         *field = Some(rate.to_string());
     }
     all.into_values().collect()
-}
-
-/// Takes one step, with the same checks and the same line in the audit log as the equivalent command.
-async fn take(broker: &Arc<Broker>, session: &Session, step: Step) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let explained = |failure: Failure| failure.explain().to_string();
-    let alter = async |removed: Option<Rule>, added: Option<Rule>| {
-        let altered = session.alter_rules(Vec::from_iter(removed), Vec::from_iter(added), Instant::now() + TIMEOUT);
-        altered.await.map_err(explained)
-    };
-    let change = match step {
-        Step::CreateTopic(TopicEntry { name, partitions, settings }) => AdminChange::CreateTopic(NewTopic {
-            partitions: partitions.map_or(-1, i32::from),
-            settings: settings.into_iter().collect(),
-            ..NewTopic::named(&name)
-        }),
-        Step::AddPartitions(topic, count) => AdminChange::AddPartitions(topic, count.into()),
-        Step::Configure(topic, setting, value) => AdminChange::ConfigureTopic(topic, vec![(setting, Some(value))]),
-        Step::AddAcl(Hex(acl)) => AdminChange::CreateAcl(acl),
-        Step::RemoveAcl(Hex(acl)) => return Ok(alter(Some(Rule::User(acl)), None).await?),
-        Step::Grant(Hex(grant)) => return Ok(alter(None, Some(Rule::Partner(grant))).await?),
-        Step::Revoke(Hex(grant)) => return Ok(alter(Some(Rule::Partner(grant)), None).await?),
-        Step::Budget(command) => {
-            return Ok(execute(broker, session, command).await.map(drop).map_err(|it| it.to_string())?);
-        }
-        Step::Feed(command) => {
-            return Ok(execute(broker, session, command).await.map(drop).map_err(|it| it.to_string())?);
-        }
-        Step::Quota(Hex(change)) => return Ok(set_quota(&broker.ledgers, session, change).await.map_err(explained)?),
-    };
-    Ok(direct::apply(broker, session, change).await?)
-}
-
-async fn set_quota(ledgers: &Ledgers, session: &Session, change: QuotaChange) -> Result<(), Failure> {
-    if !change.key.is_byte_rate() {
-        return Err(Failure::new(Refusal::InvalidRequest, "a file sets only byte rates"));
-    }
-    let quotas = serde_json::json!({ rate_name(change.key): change.limit });
-    let begun = session.begin(Change::new("quota", "set", entity_name(&change.entity)).with("quotas", quotas));
-    begun.end(match ledgers.write_organisation(Command::AlterQuotas(vec![change])).await {
-        Ok(Answer::Refused(refusal)) => Err(Failure::new(Refusal::InvalidRequest, refusal)),
-        Ok(_) => Ok(()),
-        Err(refusal) => Err(Failure::new(refusal, "the organisation's ledger does not answer")),
-    })
 }

@@ -4,8 +4,6 @@ use super::reading::{row, version};
 use super::{FILES_AT_ONCE, Row, Version};
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call};
 use serde::{Deserialize, Serialize};
-use waybill_broker::audit::Change;
-use waybill_broker::broker::Broker;
 use waybill_broker::files::{Activity, FileError, Listed, Search, Step};
 use waybill_types::Offset;
 use waybill_types::calendar::utc;
@@ -133,11 +131,8 @@ pub struct RewriteVersion {
 }
 
 impl AdminCommand for RewriteVersion {
+    type Done = String;
     type Error = FileError;
-
-    fn change(&self, _: &Broker) -> Option<Change> {
-        None
-    }
 
     /// The page logs the result, so that leaves out the file's name.
     fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<FileError> {

@@ -71,6 +71,7 @@ pub enum HidingError {
 }
 
 impl AdminCommand for Hiding {
+    type Done = String;
     type Error = HidingError;
 
     fn change(&self, broker: &Broker) -> Option<Change> {

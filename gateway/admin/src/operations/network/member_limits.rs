@@ -79,6 +79,7 @@ pub enum LimitingError {
 }
 
 impl AdminCommand for Limiting {
+    type Done = String;
     type Error = LimitingError;
 
     fn change(&self, _: &Broker) -> Option<Change> {

@@ -9,7 +9,7 @@ pub mod rules;
 pub mod takeovers;
 pub mod unpulled;
 
-use crate::dispatch::{Call, Encoded, Request};
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Request};
 use crate::reply::{JSON, Refused, Reply, text, typed};
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
@@ -42,6 +42,25 @@ pub struct SubmitChanges<'a> {
 impl Request for SubmitChanges<'_> {
     fn encode(&self) -> Encoded {
         Encoded::of::<Self>().flag("force", self.force).body(render_changes(self.changes))
+    }
+}
+
+/// One of the changes in [`SubmitChanges`]. Each change that the ledger lacks gets its own line in the audit log.
+pub(super) struct SubmitChange {
+    change: NetworkChange,
+    is_forced: bool,
+}
+
+impl AdminCommand for SubmitChange {
+    type Done = ();
+    type Error = NetworkError;
+
+    fn change(&self, broker: &Broker) -> Option<Change> {
+        Some(noted(broker, "submit", &self.change).with("force", self.is_forced))
+    }
+
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<NetworkError, ()> {
+        Box::pin(async move { apply(&broker, self.change, self.is_forced).await })
     }
 }
 
@@ -97,12 +116,8 @@ pub(super) async fn take(mut call: Call) -> Reply {
         if ledgers.consensus.is_hidden() && org != ledgers.org {
             continue;
         }
-        let broker = &call.broker;
-        let is_forced = call.query() == "force";
-        let begun = call.session.begin(noted(broker, "submit", &change).with("force", is_forced));
-        begun
-            .end_with_result(apply(broker, change, is_forced).await)
-            .map_err(|reason| Refused::conflict(format!("the change of {org}: {reason}")))?;
+        let submitted = call.run(SubmitChange { change, is_forced: call.query() == "force" }).await;
+        submitted.map_err(|reason| Refused::conflict(format!("the change of {org}: {reason}")))?;
     }
     text(format!("{} changes of the network are in force", ledgers.system().roster().revision()))
 }

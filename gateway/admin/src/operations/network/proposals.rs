@@ -84,6 +84,7 @@ pub(in crate::operations) async fn tell(call: Call) -> Result<Vec<Proposed>, Ref
 }
 
 impl AdminCommand for ProposalCommand {
+    type Done = String;
     type Error = NetworkError;
 
     fn change(&self, broker: &Broker) -> Option<Change> {

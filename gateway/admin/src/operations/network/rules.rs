@@ -3,13 +3,14 @@
 //! It shows which rules the network follows and which nodes hold back newer ones. An operator can also leave nodes that
 //! are down out of the vote.
 
-use crate::dispatch::{Call, Encoded, Format, Question, Request};
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Question, Request};
 use crate::reply::{Refused, Reply, json, text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use waybill_broker::audit::Change;
-use waybill_consensus::node::{NodeStatus, RulesStatus};
+use waybill_broker::broker::Broker;
+use waybill_consensus::node::{LeaveOutError, NodeStatus, RulesStatus};
 use waybill_types::NodeId;
 use waybill_types::columns::{Column, Columns};
 
@@ -54,6 +55,23 @@ impl Request for LeaveOut {
     }
 }
 
+impl AdminCommand for LeaveOut {
+    type Done = String;
+    type Error = LeaveOutError;
+
+    fn change(&self, _: &Broker) -> Option<Change> {
+        Some(Change::new("rules", "leave-out", "").with("nodes", self.nodes.clone()))
+    }
+
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
+        Box::pin(async move {
+            let node = &broker.ledgers.consensus;
+            node.leave_out(self.nodes.into_iter().map(NodeId).collect())?;
+            Ok(as_text(&node.rules()))
+        })
+    }
+}
+
 #[derive(Serialize)]
 struct RulesReport {
     in_force: String,
@@ -92,13 +110,9 @@ pub(in crate::operations) async fn leave_out(mut call: Call) -> Reply {
     let body = call.read(BODY_BYTES_MAX, "too many nodes in one request").await?;
     let listed = String::from_utf8_lossy(&body);
     let numbers = listed.split(',').map(str::trim).filter(|number| !number.is_empty());
-    let nodes: Result<BTreeSet<_>, _> = numbers.map(|number| number.parse().map(NodeId).map_err(|_| number)).collect();
+    let nodes: Result<BTreeSet<u32>, _> = numbers.map(|number| number.parse().map_err(|_| number)).collect();
     let nodes = nodes.map_err(|word| Refused::bad_request(format!("{word:?} is not the number of a node")))?;
-    let node = &call.ledgers().consensus;
-    let change = Change::new("rules", "leave-out", "").with("nodes", nodes.iter().map(|it| it.0).collect::<Vec<_>>());
-    let begun = call.session.begin(change);
-    begun.end_with_result(node.leave_out(nodes)).map_err(Refused::conflict)?;
-    text(as_text(&node.rules()))
+    call.execute(LeaveOut { nodes: Vec::from_iter(nodes) }).await
 }
 
 fn told(status: &RulesStatus) -> RulesReport {

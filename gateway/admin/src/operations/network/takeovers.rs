@@ -3,12 +3,14 @@
 //! The command first gets the steps for the root to sign, and then posts the signed steps. `recreate` gets its step
 //! from a route of its own, but posts it to the same route as `take-over`.
 
-use crate::dispatch::{Call, Encoded, Question, Request};
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Question, Request, execute};
 use crate::reply::Refused;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use waybill_broker::audit::Change;
+use waybill_broker::broker::Broker;
+use waybill_consensus::node::Obstacle;
 use waybill_node::ledgers::Ledgers;
 use waybill_types::{Codec, DecodeError, LedgerId, Membership, OrgId, Takeover, hex};
 
@@ -62,6 +64,23 @@ impl Request for TakeOver {
 
 impl Question for TakeOver {
     type Answer = Vec<Planned>;
+}
+
+/// One of the steps in [`TakeOver`]. Each step succeeds or fails by itself, and gets its own line in the audit log.
+pub(in crate::operations) struct TakeOverPartition(Takeover);
+
+impl AdminCommand for TakeOverPartition {
+    type Done = ();
+    type Error = Obstacle;
+
+    fn change(&self, broker: &Broker) -> Option<Change> {
+        let ledger = self.0.last.ledger;
+        Some(Change::new("topic", "take-over", name_of(&broker.ledgers, ledger)).with("partition", ledger.partition))
+    }
+
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Obstacle, ()> {
+        Box::pin(async move { broker.ledgers.consensus.take_over(self.0).await })
+    }
 }
 
 /// A partition whose replicas are lost.
@@ -156,19 +175,13 @@ pub(in crate::operations) async fn plan(call: Call) -> Result<Vec<Planned>, Refu
 pub(in crate::operations) async fn apply(mut call: Call) -> Result<Vec<Planned>, Refused> {
     let body = call.read(BODY_BYTES_MAX, "too many takeovers in one request").await?;
     let TakeOver(steps) = serde_json::from_slice(&body).map_err(Refused::bad_request)?;
-    let ledgers = call.ledgers();
-    let session = &call.session;
-    let mut under_way = Vec::new();
-    for step in steps {
-        let step = Planned::decode(&step).map_err(Refused::bad_request)?;
-        under_way.push(async move {
-            let ledger = step.last.ledger;
-            let change =
-                Change::new("topic", "take-over", name_of(ledgers, ledger)).with("partition", ledger.partition);
-            let begun = session.begin(change);
-            let done = begun.end_with_result(ledgers.consensus.take_over(step.clone()).await);
-            Planned::new(ledgers, ledger, done.map(|()| step))
-        });
-    }
+    // Decode all steps first, so that a damaged request takes over nothing.
+    let steps: Result<Vec<_>, _> = steps.iter().map(|step| Planned::decode(step)).collect();
+    let Call { broker, session, .. } = &call;
+    let ledgers = &broker.ledgers;
+    let under_way = steps.map_err(Refused::bad_request)?.into_iter().map(|step| {
+        let taking_over = execute(broker, session, TakeOverPartition(step.clone()));
+        async move { Planned::new(ledgers, step.last.ledger, taking_over.await.map(|()| step)) }
+    });
     Ok(join_all(under_way).await)
 }

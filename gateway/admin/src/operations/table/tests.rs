@@ -61,15 +61,17 @@ fn a_request_with_another_method_or_other_segments_finds_no_row() {
 fn every_row_needs_a_permission_that_fits_what_it_does() {
     for Entry { route, handler } in ENTRIES {
         let fits = match (route.served, route.method, route.needs) {
-            (Served::AtPort, "GET", Needs::NoUser) | (Served::AfterLogin, "POST", Needs::ByHandler) => true,
+            (Served::AtPort, "GET", Needs::NoUser) | (Served::AfterLogin, "POST", ForEachItem(_)) => true,
+            (Served::AfterLogin, "POST", AsKafka(_, named) | ByFiles(named) | ByHandler(named)) => !named.is_empty(),
             (Served::AtPortAndAfterLogin, "GET", Topics | Cluster | SuperUser(_)) => true,
             // Being allowed to describe something is never enough to change it.
-            (Served::AtPortAndAfterLogin, "POST", SuperUser(_) | Grants | ByCommand) => true,
+            (Served::AtPortAndAfterLogin, "POST", SuperUser(_) | Grants) => true,
+            (Served::AtPortAndAfterLogin, "POST", ByCommand(named)) => !named.is_empty(),
             _ => false,
         };
         assert!(fits, "{route:?}");
         // Only `execute` checks a command's own permission. One handler calls it after a login of its own.
-        if route.needs == ByCommand && route.path != quarantine::Deciding::ROUTE.path {
+        if matches!(route.needs, ByCommand(_)) && route.path != quarantine::Deciding::ROUTE.path {
             assert!(matches!(handler, Handler::Command(_)), "{route:?}");
         }
     }

@@ -1,0 +1,91 @@
+//! This module takes the steps of a plan for `waybill apply`, one for each request.
+
+use super::TopicEntry;
+use super::plan::{Step, entity_name, rate_name};
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call};
+use crate::operations::{acls, topics};
+use crate::reply::{Refused, Reply, text};
+use crate::wire::Hex;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_broker::access::rules::Rule;
+use waybill_broker::audit::{Change, Explain};
+use waybill_broker::broker::Broker;
+use waybill_ledger::organisation::{Answer, Command, QuotaChange};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Sets or removes a quota on a byte rate.
+pub(in crate::operations) struct SetQuota(QuotaChange);
+
+/// Why a quota was not set.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::operations) enum QuotaError {
+    /// The organisation's ledger has refused the change, for this reason.
+    #[error("{0}")]
+    Refused(String),
+    /// The change may still take effect.
+    #[error("the organisation's ledger does not answer")]
+    Unanswered,
+}
+
+/// Takes one step, with the same checks and the same line in the audit log as the equivalent command.
+pub(in crate::operations) async fn take(mut call: Call) -> Reply {
+    match call.command().await? {
+        Step::CreateTopic(TopicEntry { name, partitions, settings }) => {
+            let create = topics::Create {
+                topic: name,
+                partitions: partitions.map(i32::from),
+                replication_factor: None,
+                settings: settings.into_iter().collect(),
+                may_exist: false,
+            };
+            run(call, create).await
+        }
+        Step::AddPartitions(topic, count) => run(call, topics::AddPartitions { topic, partitions: count.into() }).await,
+        Step::Configure(topic, setting, value) => {
+            run(call, topics::Configure { topic, settings: vec![(setting, Some(value))] }).await
+        }
+        Step::AddAcl(Hex(acl)) => run(call, acls::Create(acl)).await,
+        Step::RemoveAcl(Hex(acl)) => alter_rules(call, vec![Rule::User(acl)], Vec::new()).await,
+        Step::Grant(Hex(grant)) => alter_rules(call, Vec::new(), vec![Rule::Partner(grant)]).await,
+        Step::Revoke(Hex(grant)) => alter_rules(call, vec![Rule::Partner(grant)], Vec::new()).await,
+        Step::Budget(command) => run(call, command).await,
+        Step::Feed(command) => run(call, command).await,
+        Step::Quota(Hex(change)) if change.key.is_byte_rate() => run(call, SetQuota(change)).await,
+        Step::Quota(_) => Err(Refused::conflict("a file sets only byte rates")),
+    }
+}
+
+/// Executes a step's command. Every failure of a step has status 409, whatever it has at the command's own route.
+async fn run(call: Call, command: impl AdminCommand + Send) -> Reply {
+    call.run(command).await.map_err(Refused::conflict)?;
+    text("done")
+}
+
+/// Changes ACLs or grants with the code of Kafka's CreateAcls and DeleteAcls, which writes a line for each rule.
+async fn alter_rules(Call { session, .. }: Call, removed: Vec<Rule>, added: Vec<Rule>) -> Reply {
+    let altered = session.alter_rules(removed, added, Instant::now() + TIMEOUT).await;
+    altered.map_err(|failure| Refused::conflict(failure.explain()))?;
+    text("done")
+}
+
+impl AdminCommand for SetQuota {
+    type Done = ();
+    type Error = QuotaError;
+
+    fn change(&self, _: &Broker) -> Option<Change> {
+        let quotas = serde_json::json!({ rate_name(self.0.key): self.0.limit });
+        Some(Change::new("quota", "set", entity_name(&self.0.entity)).with("quotas", quotas))
+    }
+
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<QuotaError, ()> {
+        Box::pin(async move {
+            match broker.ledgers.write_organisation(Command::AlterQuotas(vec![self.0])).await {
+                Ok(Answer::Refused(reason)) => Err(QuotaError::Refused(reason.to_string())),
+                Ok(_) => Ok(()),
+                Err(_) => Err(QuotaError::Unanswered),
+            }
+        })
+    }
+}
