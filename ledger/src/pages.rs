@@ -3,6 +3,13 @@
 //! [`Pages`] owns the cursor, the page size and the test for the end, so that no caller needs its own. A walk starts at
 //! [`Reader::pages`](crate::partition::Reader::pages) for a replica, or at
 //! [`GlobalLedger::pages`](crate::global::GlobalLedger::pages) for the global ledger's copy of a partition.
+//!
+//! [`PagesBackwards`] does the same from the newest batch to the oldest. For a replica, it starts at
+//! [`Reader::pages_backwards`](crate::partition::Reader::pages_backwards).
+
+mod backwards;
+
+pub use backwards::PagesBackwards;
 
 use crate::batch_entry::BatchEntry;
 use std::ops::{Bound, Range, RangeBounds};

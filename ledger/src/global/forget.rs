@@ -12,6 +12,7 @@ use super::keys::{Key, own_txns_prefix, tracks_prefix, txn_ends_prefix};
 use super::stage::{Stage, decode, stored};
 use super::{GlobalLedger, StoreError};
 use crate::keys::trailing_number;
+use crate::pages::PagesBackwards;
 use crate::partition::{Boundary, Excerpt};
 use crate::tiles::TILE_WIDTH;
 use crate::witness::Countersigned;
@@ -99,19 +100,13 @@ impl GlobalLedger {
     /// Returns the remnants to keep once the batches from `first` up to `end` are removed too.
     fn next_remnants(&self, ledger: LedgerId, first: Offset, end: Offset) -> Result<Vec<Remnant>, StoreError> {
         // Only the last batches matter, so the stored runs are read backwards from `end`.
-        let stage = Stage::new(&self.archive);
-        let mut newest = Vec::new();
-        let mut before = end;
-        while before > first
-            && newest.len() < BatchesRoot::COUNT_MAX
-            && let Some((run_start, SentRun(run))) = stage.at_or_before(&Key::Sent(ledger, before - 1))?
-        {
-            newest.extend(
-                run.into_iter().rev().filter(|batch| batch.base_offset < end && *batch.offsets().end() >= first),
-            );
-            before = run_start as Offset;
-        }
-        newest.truncate(BatchesRoot::COUNT_MAX);
+        let runs = PagesBackwards::new(first..end, |window| {
+            let stored = Stage::new(&self.archive).at_or_before(&Key::Sent(ledger, window.end - 1))?;
+            let mut run = stored.map_or_else(Vec::new, |(_, SentRun(run))| run);
+            run.retain(|batch| batch.base_offset < window.end && *batch.offsets().end() >= first);
+            Ok(run)
+        });
+        let newest = runs.batches().take(BatchesRoot::COUNT_MAX).collect::<Result<Vec<_>, StoreError>>()?;
         let mut remnants = self.remnants(ledger)?;
         for batch in newest.into_iter().rev() {
             let payloads = self.payloads_of(ledger, std::slice::from_ref(&batch))?.into_iter().map(|it| it.1).collect();

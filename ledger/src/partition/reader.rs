@@ -12,7 +12,7 @@ use super::runs::{RecentRuns, Run};
 use crate::epochs::{Term, Terms};
 use crate::evidence::SignedLeaf;
 use crate::keys::{self, DeliveryKind, Key};
-use crate::pages::Pages;
+use crate::pages::{Pages, PagesBackwards};
 use crate::state_machine::{Cluster, Demands, Erasure, Erasures, Involved, Submitters};
 use crate::tiles::{self, TileId, Tiles};
 use bytes::Bytes;
@@ -233,6 +233,19 @@ impl Reader {
     /// is looked up again for each page.
     pub fn retained_pages(&self, offsets: impl RangeBounds<Offset>) -> Pages<'_> {
         Pages::new(offsets, |from, count| self.entries(from.max(self.log_start_offset()), count))
+    }
+
+    /// Like [`pages`](Self::pages), but from the newest batch to the oldest.
+    pub fn pages_backwards(&self, offsets: Range<Offset>) -> PagesBackwards<'_> {
+        PagesBackwards::new(offsets, |window| self.pages(window).next_page())
+    }
+
+    /// Walks backwards over the batches that begin before `end` and are not deleted. The log start is looked up again
+    /// for each page.
+    pub fn retained_pages_before(&self, end: Offset) -> PagesBackwards<'_> {
+        PagesBackwards::new(0..end, |window| {
+            self.pages(window.start.max(self.log_start_offset())..window.end).next_page()
+        })
     }
 
     /// Walks the batches as they were appended, which saves looking up their rewrites and their transactions' endings.
@@ -570,9 +583,12 @@ impl Reader {
 
     /// Returns `offset` unchanged or, if takeovers have skipped it, the first offset after their gaps.
     pub fn after_gaps(&self, mut offset: Offset) -> Result<Offset, ReadError> {
-        while self.membership().epoch > 0
-            && let Some(gap) = self.entry_at(offset)?.filter(|entry| entry.is_gap() && entry.base_offset <= offset)
-        {
+        // Only a takeover leaves a gap, and it begins a new epoch.
+        if self.membership().epoch == 0 {
+            return Ok(offset);
+        }
+        for page in self.pages(offset..).page_size(1) {
+            let Some(gap) = page?.pop().filter(|entry| entry.is_gap() && entry.base_offset <= offset) else { break };
             offset = gap.last_offset() + 1;
         }
         Ok(offset)

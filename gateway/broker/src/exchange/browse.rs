@@ -196,13 +196,8 @@ fn start_before(partition: &Partition, end: Offset) -> Result<Offset, Refusal> {
     let mut wanted = RECORDS_MAX as Offset;
     let mut bytes = 0;
     let erasures = reader.erasures();
-    for _ in 0..ENTRIES_MAX {
-        if wanted == 0 || first <= reader.log_start_offset() {
-            break;
-        }
-        let Some(entry) = reader.entry_at(first - 1).map_err(internal)?.filter(|it| it.base_offset < first) else {
-            break;
-        };
+    for entry in reader.retained_pages_before(end).batches().take(ENTRIES_MAX) {
+        let entry = entry.map_err(internal)?;
         let size = served_bytes(&entry, &erasures);
         bytes += size;
         if bytes > BYTES_MAX && wanted < RECORDS_MAX as Offset {
@@ -211,6 +206,9 @@ fn start_before(partition: &Partition, end: Offset) -> Result<Offset, Refusal> {
         let taken = if shows_records(&entry, size) { wanted.min(first - entry.base_offset) } else { 0 };
         first = if taken > 0 { first - taken } else { entry.base_offset };
         wanted -= taken;
+        if wanted == 0 {
+            break;
+        }
     }
     Ok(first)
 }

@@ -43,7 +43,6 @@ pub const INHERITED_BACKUP_FILE: &str = "inherited-backup";
 const PARTITIONS_AT_ONCE: usize = 64;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-const ENTRIES_AT_ONCE: i64 = 1024;
 /// How far a node's clock may be ahead of a ledger's time.
 const CLOCK_AHEAD_MS_MAX: u64 = 120_000;
 
@@ -335,18 +334,14 @@ pub fn may_have_sent(reader: &Reader, org: &OrgId) -> bool {
 /// The search goes backwards, and stops at the time at which the transaction began. The transaction's number is that
 /// time.
 fn shows_commit(reader: &Reader, txn: &TxnId) -> Result<bool, ReadError> {
-    let start = reader.log_start_offset();
-    let mut end = reader.log_end_offset();
-    while end > start {
-        let from = start.max(end - ENTRIES_AT_ONCE);
-        let entries = reader.pages(from..end).page_size(ENTRIES_AT_ONCE as usize).next_page()?;
+    for page in reader.pages_backwards(reader.log_start_offset()..reader.log_end_offset()) {
+        let entries = page?;
         if let Some(entry) = entries.iter().find(|it| it.txn.is_some() && it.send.txn(&it.sender).as_ref() == Some(txn))
         {
             return Ok(entry.is_committed());
         }
-        match entries.first() {
-            Some(first) if first.time_ms + CLOCK_AHEAD_MS_MAX >= txn.number => end = from.min(first.base_offset),
-            _ => break,
+        if entries.first().is_some_and(|oldest| oldest.time_ms + CLOCK_AHEAD_MS_MAX < txn.number) {
+            break;
         }
     }
     Ok(false)

@@ -51,11 +51,10 @@ pub(crate) async fn sign_for_stored(
 pub(crate) fn first_unacknowledged(node: &Node, replica: &ReplicaHandle) -> Result<Offset, ReadError> {
     let reader = &replica.reader;
     let mut offset = reader.high_watermark();
-    for _ in 0..ENTRIES_MAX {
-        let Some(before) = (offset > reader.log_start_offset()).then_some(offset - 1) else { break };
-        let Some(entry) = reader.entry_at(before)? else { break };
+    for entry in reader.retained_pages_before(offset).batches().take(ENTRIES_MAX) {
+        let entry = entry?;
         // Our own batches need no receipt, and looking for one is expensive.
-        if entry.sender != *node.org() && reader.receives(before)?.contains_key(node.org()) {
+        if entry.sender != *node.org() && reader.receives(offset - 1)?.contains_key(node.org()) {
             break;
         }
         offset = entry.base_offset;

@@ -7,15 +7,17 @@ use crate::health::Monitor;
 use crate::ledgers::Ledgers;
 use crate::own_batches;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 use waybill_consensus::node::Node;
 use waybill_ledger::evidence::SourceError;
 use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::pages::PagesBackwards;
 use waybill_ledger::state_machine::Topic;
 use waybill_storage::hint::Hint;
 use waybill_tasks::blocking;
 use waybill_types::calendar::utc;
-use waybill_types::{LedgerId, TopicId};
+use waybill_types::{LedgerId, Offset, TopicId};
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Repeats keep one alert current for as long as the silence lasts.
@@ -115,13 +117,12 @@ pub fn last_batch_ms(node: &Node, topic: &Topic) -> Result<Option<u64>, SourceEr
 }
 
 fn last_of_partition(node: &Node, ledger: LedgerId) -> Result<Option<u64>, SourceError> {
-    let mut end = node.replica(ledger).map_or(0, |replica| replica.reader.log_end_offset());
-    for _ in 0..SKIPPED_MAX {
-        let last =
-            if end > 0 { own_batches::pages(node, ledger, end - 1..).page_size(1).next_page()?.pop() } else { None };
-        match last {
-            Some(entry) if entry.is_marker() || entry.is_gap() || entry.is_aborted() => end = entry.base_offset,
-            last => return Ok(last.map(|entry| entry.time_ms)),
+    let end = node.replica(ledger).map_or(0, |replica| replica.reader.log_end_offset());
+    let read = |window: Range<Offset>| own_batches::pages(node, ledger, window.start..).page_size(1).next_page();
+    for entry in PagesBackwards::new(0..end, read).batches().take(SKIPPED_MAX) {
+        let entry = entry?;
+        if !entry.is_marker() && !entry.is_aborted() {
+            return Ok(Some(entry.time_ms));
         }
     }
     Ok(None)

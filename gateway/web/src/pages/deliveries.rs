@@ -57,10 +57,8 @@ fn newest(
     let end = reader.log_end_offset();
     let end = before.map_or(end, |before| before.min(end).max(0));
     let mut first = end;
-    for _ in 0..BATCHES_PER_PAGE {
-        if first > start {
-            first = reader.entry_at(first - 1)?.map_or(first, |entry| entry.base_offset.min(first));
-        }
+    for entry in reader.pages_backwards(start..end).batches().take(BATCHES_PER_PAGE) {
+        first = entry?.base_offset;
     }
     if first == end {
         return Ok((Vec::new(), None));

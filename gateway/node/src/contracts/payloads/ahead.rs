@@ -97,13 +97,12 @@ impl Follower {
             tracing::error!(ledger = %self.replica.ledger, %error, "the ledger cannot be read, so all of it is checked again");
             reader.log_start_offset()
         });
-        (0..RECHECKED_BATCHES).fold(unacknowledged, |offset, _| {
-            let before = reader.entry_at((offset - 1).max(reader.log_start_offset()));
-            before
-                .or_log("earlier batches are checked only when they are fetched")
-                .flatten()
-                .map_or(offset, |entry| entry.base_offset)
-        })
+        // The walk includes the batch at the log start, so that the check never begins at a deleted batch.
+        let end = unacknowledged.max(reader.log_start_offset() + 1);
+        let rechecked = reader.retained_pages_before(end).batches().take(RECHECKED_BATCHES);
+        let oldest =
+            rechecked.map_while(|entry| entry.or_log("earlier batches are checked only when they are fetched")).last();
+        oldest.map_or(unacknowledged, |entry| entry.base_offset)
     }
 
     async fn retry(&mut self) {
