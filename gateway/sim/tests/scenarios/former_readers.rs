@@ -2,9 +2,11 @@
 
 use crate::common::{GAP, assert_lacks, forgets, holds, trade, wait_for_first_flush};
 use std::time::Duration;
-use waybill_sim::scenario;
+use waybill_sim::{Sim, scenario};
 
 const TABLES: &str = "data/archive/tables";
+/// Long enough for an idle ledger to be certified, and for every node to act on it.
+const SETTLED: Duration = Duration::from_secs(5);
 
 #[test]
 fn a_former_reader_carries_out_erasures_of_what_it_got_just_before_a_crash() {
@@ -22,6 +24,53 @@ fn a_former_reader_carries_out_erasures_of_what_it_got_just_before_a_crash() {
         sim.erase("acme", "orders", 1);
         sim.start(&["globex"]);
         forgets(sim, "globex", "top-secret");
+    });
+}
+
+/// An erasure names an upload by its first piece that can still be erased. After a cut, that is a middle piece.
+#[test]
+fn a_former_reader_destroys_the_later_pieces_of_an_erased_upload_whose_start_is_cut_off() {
+    const CHUNK_BYTES: usize = 1 << 20;
+    const FILES_PER_ROUND: i64 = 100;
+    const ROUNDS: i64 = 7;
+    // Each small file has a chunk and a manifest.
+    const FILLER_BATCHES: i64 = 2 * FILES_PER_ROUND * ROUNDS;
+    const LATER_PIECE: &str = "chunk-11";
+    scenario(|sim| {
+        sim.configure("acme", "ledger.retention", "0s");
+        sim.two_companies();
+        sim.share("acme", "scans", &[("waybill.content", "files"), ("file.delete.delay.ms", "0")], &["globex"]);
+        let chunks = (0..24).map(|number| format!("chunk-{number:02}") + &" ".repeat(CHUNK_BYTES - 8));
+        std::fs::write("scan", String::from_iter(chunks)).expect("a file of the run");
+        let upload_until = |sim: &mut Sim, chunk| {
+            sim.interrupt("acme", "file send scans scan", |sim| sim.is_on_disk("acme/data/outbox", chunk));
+            sim.sleep(SETTLED);
+        };
+        upload_until(sim, "chunk-01");
+        // A cut removes only batches that the replica has archived, and it archives them once it has enough.
+        std::fs::create_dir("filler").expect("a folder of the run");
+        for number in 0..FILES_PER_ROUND {
+            std::fs::write(format!("filler/{number}"), "small").expect("a file of the run");
+        }
+        for round in 0..ROUNDS {
+            sim.waybill("acme", &format!("file send scans filler --prefix {round}/"));
+            sim.sleep(SETTLED);
+        }
+        upload_until(sim, "chunk-13");
+        sim.eventually("globex has a copy", |sim| holds(sim.is_on_disk("globex", LATER_PIECE), "it has none"));
+        sim.revoke("acme", "globex", "scans");
+        sim.sleep(SETTLED);
+
+        sim.delete_records("acme", "scans", FILLER_BATCHES / 2);
+        sim.counts("acme", "waybill_ledger_cut_blocks_total");
+        sim.sleep(SETTLED);
+        let erase_start = "payload erase --topic scans --partition 0 --offsets 0 --reason asked";
+        sim.refuses("acme", erase_start, "the partition has the offsets from");
+        assert!(sim.is_on_disk("globex", LATER_PIECE), "the piece has gone before the erasure");
+
+        // Any offset of the resumed part stands for the whole upload.
+        sim.erase("acme", "scans", FILLER_BATCHES + 10);
+        forgets(sim, "globex", LATER_PIECE);
     });
 }
 
