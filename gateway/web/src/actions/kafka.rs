@@ -29,7 +29,7 @@ pub(super) async fn perform(
         CREATE_TOPIC => {
             execute(broker, viewer, new_topic(form)?).await?;
             // The user may be unable to see the new topic, since `Create` does not imply `Describe`.
-            next = viewer.topic(topic).is_ok().then(|| link("/ui/topic", &[("name", &topic)]));
+            next = viewer.topic(topic).is_ok().then(|| link("/ui/topic", &[("name", topic)]));
             format!("Created the topic {topic}.")
         }
         CONFIGURE_TOPIC => {
