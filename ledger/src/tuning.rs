@@ -1,8 +1,8 @@
 //! This module lets tests shrink the ledgers' rows and steps, so that a few batches cross their boundaries.
 //!
-//! `cfg(test)` is not enough for that, because tests that export receipts run outside this crate. A feature is too much,
-//! because the nodes that stories and the simulator run are built with the same features, and must use the real sizes.
-//! So the fixtures switch the small sizes on for their process.
+//! `cfg(test)` is not enough for that, because tests that export receipts run outside this crate. A feature is too
+//! much, because the nodes that stories and the simulator run are built with the same features, and must use the real
+//! sizes. So the fixtures switch the small sizes on for their process.
 
 #[cfg(feature = "fuzzing")]
 use std::sync::atomic::{AtomicBool, Ordering};
