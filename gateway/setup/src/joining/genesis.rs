@@ -97,8 +97,8 @@ impl Current {
 /// The state that was last written to the genesis file.
 struct Written {
     agreement: Arc<Agreement>,
-    /// The agreement as JSON, which is the file's text unless somebody has added to the file. It is cached because it
-    /// reaches a megabyte with a thousand members.
+    /// The agreement as JSON, which is the file's text unless somebody has added to the file. Comparing the file with
+    /// it shows whether the file can be replaced without verifying its signatures again.
     text: String,
 }
 
