@@ -71,11 +71,13 @@ impl<'a, T: HasOffsets, E> Pages<'a, T, E> {
         offsets: impl RangeBounds<Offset>,
         read: impl Fn(Offset, usize) -> Result<Vec<T>, E> + Send + Sync + 'a,
     ) -> Self {
-        let position = match offsets.start_bound() {
+        let first = match offsets.start_bound() {
             Bound::Included(first) => *first,
             Bound::Excluded(before) => before.saturating_add(1),
             Bound::Unbounded => 0,
         };
+        // Operators can give negative offsets. A source that chooses a ledger by the offset would choose the wrong one.
+        let position = first.max(0);
         let end = match offsets.end_bound() {
             Bound::Included(last) => last.saturating_add(1),
             Bound::Excluded(end) => *end,
@@ -236,6 +238,12 @@ mod tests {
         pages.skip_to(14);
         pages.skip_to(10);
         assert_eq!(first_offsets(&mut pages), [[14]]);
+    }
+
+    #[test]
+    fn a_walk_from_a_negative_offset_begins_to_read_at_offset_0() {
+        let mut pages: TestPages = Pages::new(-5..1, |from, _| Ok(std::iter::once(from..from + 1).collect()));
+        assert_eq!(first_offsets(&mut pages), [[0]]);
     }
 
     #[test]

@@ -121,10 +121,7 @@ async fn visit(
     offsets: RangeInclusive<Offset>,
     mut see: impl FnMut(&Arc<BatchEntry>),
 ) -> Result<(), EraseError> {
-    // An operator can give a negative offset. A walk from there would read the global ledger, which may be behind
-    // our replica.
-    let first = (*offsets.start()).max(0);
-    for page in own_batches::pages(&ledgers.consensus, ledger, first..=*offsets.end()) {
+    for page in own_batches::pages(&ledgers.consensus, ledger, offsets) {
         page?.iter().filter(|entry| !entry.is_marker()).for_each(&mut see);
         tokio::task::yield_now().await;
     }
