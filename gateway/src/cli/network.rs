@@ -379,3 +379,29 @@ fn fields_of(part: &OrganisationNodes, role: Option<Role>) -> serde_json::Value 
         "nodes": Vec::from_iter(part.nodes.iter().map(node)),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+
+    /// Asks for the rules at a port that responds with this status and no body.
+    async fn rules_at_port_with(status: StatusCode) -> Result<Rules, CliError> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let target = Target::Port(listener.local_addr().unwrap().to_string(), None);
+        let respond = async {
+            let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+            while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+            let response = format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n");
+            lines.get_mut().write_all(response.as_bytes()).await.unwrap();
+        };
+        tokio::join!(rules_in_force(&target), respond).0
+    }
+
+    #[tokio::test]
+    async fn only_a_node_without_the_route_is_taken_to_follow_the_first_rules() {
+        assert_eq!(rules_at_port_with(StatusCode::NOT_FOUND).await.unwrap(), Rules::FIRST);
+        assert!(rules_at_port_with(StatusCode::SERVICE_UNAVAILABLE).await.is_err());
+    }
+}
