@@ -128,7 +128,7 @@ impl Intake {
 
     /// Chooses the nodes that get copies of a rewrite. Fails if too few nodes are up.
     ///
-    /// Once a rewrite is sequenced, no node serves the earlier payload, even while the node with the new payload is
+    /// Once a rewrite is sequenced, no node serves the earlier payload while the node with the new payload is
     /// down. A bucket or a database is therefore no substitute for copies, because no other node can read this node's
     /// part of it. For the same reason, in an organisation with two nodes the second copy is waited for, although it is
     /// not required.

@@ -195,7 +195,8 @@ pub fn may_follow(current: &Membership, next: &Membership) -> bool {
 ///
 /// It must have the next epoch number, distinct nodes and keys, and either 3f + 1 replicas or three of one
 /// organisation. Among 3f + 1 replicas, an organisation may have several only if `current` already shares trust in that
-/// way.
+/// way. From rules 0.3 on, a `current` of at most three replicas may instead be followed by any replicas whose every
+/// quorum spans enough organisations for a certificate.
 pub fn may_follow_under(rules: Rules, current: &Membership, next: &Membership) -> bool {
     let members = &next.members;
     let nodes: BTreeSet<_> = members.iter().map(|member| member.node).collect();

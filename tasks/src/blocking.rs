@@ -46,7 +46,7 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
 }
 
 /// Waits for a future from within a blocking job. A job must not wait for a task in any other way, because the
-/// simulator can schedule only this one.
+/// simulator supports no other kind of wait.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     #[cfg(feature = "simulation")]
     if let Some(scheduler) = crate::simulation::scheduler() {

@@ -1,4 +1,6 @@
-//! Tests joining through a company's proxy that decrypts TLS, reads the traffic, and encrypts it again.
+//! Tests that a join fails through a company's proxy that decrypts TLS, reads the traffic, and encrypts it again.
+//!
+//! The proxy must learn no name, and the invitation code must stay valid.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;

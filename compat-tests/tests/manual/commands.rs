@@ -1,6 +1,6 @@
 //! Runs the commands of the README and of the getting-started pages.
 //!
-//! Each story has a network of its own, so the printed ports are free.
+//! Each story runs in a network namespace of its own, so the printed ports are free.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{PermissionsExt, symlink};

@@ -1,6 +1,6 @@
 //! Runs the guide to a buyer and its suppliers, one section at a time.
 //!
-//! The test makes the edits to the file, and gives each node its own ports.
+//! The test edits `partners.toml` where the guide tells the reader to, and gives each node its own ports.
 
 use std::collections::BTreeMap;
 use std::process::Command;

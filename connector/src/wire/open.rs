@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | request | `length u16`, [`Order`] | opens, renews or withdraws the pull of a ledger |
 //! | response | `ledger[20]`, `offset i64`, `length u32`, `batch`, `salt[32]` | a batch; no earlier batch will follow |
-//! | response | `ledger[20]`, `offset i64`, `0 u32` | no earlier batch will follow; [`CLOSED`] ends the ledger's pull |
+//! | response | `ledger[20]`, `offset i64`, `0 u32` | no batch before `offset` will follow; [`CLOSED`] ends the pull |
 
 use super::SALT_BYTES;
 use crate::model::{Incoming, Payload};

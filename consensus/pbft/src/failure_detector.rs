@@ -11,7 +11,7 @@
 //! | otherwise | the adaptive timeout, at most [`TIMEOUT_MS_MAX`] |
 //!
 //! The adaptive timeout is the base timeout plus our own delay, or four times the median time to execution under the
-//! other leaders.
+//! other leaders, whichever is longer.
 //!
 //! Unless the leader is silent, the timeout is also at least the base plus three round trips to a quorum of the
 //! replicas.

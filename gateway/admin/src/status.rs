@@ -94,8 +94,8 @@ pub struct Link {
     pub role: String,
     /// Whether the link is up, and the node responds.
     pub connected: bool,
-    /// Whether the network needs this node, because it belongs to the core, to a voter or to us. Members' nodes may be
-    /// switched off.
+    /// Whether the network needs the other node, because it belongs to the core, to a voter or to us. Members' nodes
+    /// may be switched off.
     pub needed: bool,
     /// Why it is not connected.
     pub reason: Option<String>,

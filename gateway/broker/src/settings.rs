@@ -51,7 +51,7 @@ pub struct Settings {
     pub schema_registry: Option<crate::schemas::Source>,
     /// The detector of unusual behaviour.
     pub detector: detector::Settings,
-    /// The policy by which partitions' leaders move away from slow nodes.
+    /// The policy by which work, such as leading a partition, moves away from slow nodes.
     pub load_policy: Policy,
     /// Which partners' topics clients can use by their plain names.
     pub plain_names: PlainNames,

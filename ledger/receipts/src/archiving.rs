@@ -51,9 +51,9 @@ pub fn released_before(global: &GlobalLedger, ledger: LedgerId, org: &OrgId, mar
     }
 }
 
-/// Returns the first few of the partners' batches within `offsets` that the organisation had not signed for as of
-/// `mark`, and the offset at which to continue. For files, it returns only the manifests of files that the organisation
-/// had not checked.
+/// Returns the partners' batches within `offsets` that the organisation had not signed for as of `mark`, up to the
+/// limits of one step, and the offset at which to continue. For files, it returns only the manifests of files that the
+/// organisation had not checked.
 ///
 /// A signature after the mark does not count, because the archive would read it only in its next round, when the batch
 /// may be gone.

@@ -1,7 +1,7 @@
 //! Makes an overloaded or distant primary give up its views.
 //!
-//! The primary asks the backups to request the next view, and the usual view change follows. It therefore chooses only
-//! the moment, not its successor, and gains nothing that it could not get by falling silent.
+//! The primary asks the backups to wish for the next view, and the usual view change follows. It therefore chooses
+//! only the moment, not its successor, and gains nothing that it could not get by falling silent.
 
 use super::replicas::Replicas;
 use crate::load::{LASTING, Load};
@@ -76,7 +76,7 @@ pub(crate) fn register(services: &Services, replicas: &Arc<Replicas>) {
     services.register(Service::HandOver, move |from, request| ready(on_handed_over(&replicas, from.node, &request)));
 }
 
-/// Handles a node's notice that it gives up a view. The core checks that the node is the primary of that view.
+/// Handles a node's notice that it gives up a view. The PBFT core checks that the node is the primary of that view.
 fn on_handed_over(replicas: &Replicas, from: NodeId, request: &Bytes) -> Option<Bytes> {
     let (ledger, (epoch, view)) = <(LedgerId, (Epoch, View))>::from_bytes(request).ok()?;
     let replica = replicas.get(ledger).filter(|replica| replica.primary() == Some(from))?;

@@ -111,8 +111,8 @@ pub(crate) fn register(services: &Services, replicas: &Arc<Replicas>) {
     services.register(Service::Reclaim, move |from, request| ready(on_reclaimed(&replicas, from.node, &request)));
 }
 
-/// Handles an owner's request for its views. The core checks whether the present primary has held the role for long
-/// enough.
+/// Handles an owner's request for its views. The PBFT core checks whether the present primary has held the role for
+/// long enough.
 fn on_reclaimed(replicas: &Replicas, from: NodeId, request: &Bytes) -> Option<Bytes> {
     let request = Request::from_bytes(request).ok().filter(|request| request.len() <= AT_ONCE_MAX)?;
     for (ledger, (epoch, view)) in request {

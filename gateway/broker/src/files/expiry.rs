@@ -42,8 +42,8 @@ pub(super) async fn report(log: &FileTopicState, connector: &Connector, naming: 
     Ok(())
 }
 
-/// Says which readers lack a file, or returns `None` if there is nothing to report. A lazy topic's readers are not
-/// missed, because they pull only what they want.
+/// Says which readers lack a file, or returns `None` if there is nothing to report. On a lazy topic, a reader that has
+/// not read the file does not count, because readers there pull only what they want.
 fn lack(log: &FileTopicState, partition: &Partition, manifest: &BatchEntry) -> Result<Option<String>, FileError> {
     let deliveries = delivery::deliveries(log, partition, manifest.base_offset, &manifest.sender)?;
     if deliveries.is_empty() {

@@ -130,7 +130,8 @@ enum Request {
     Heartbeat(Heartbeat, oneshot::Sender<Result<(), GroupError>>),
     Leave(Leave, oneshot::Sender<Result<Vec<Left>, GroupError>>),
     Commit(Commit, oneshot::Sender<Result<(), GroupError>>),
-    /// Asks whether the members' assignments cover a topic, given by its name and its number of partitions.
+    /// Rebalances the group if its members lack some partitions of a topic, given by its name and its number of
+    /// partitions. The answer is `false` if the group is already rebalancing, because its assignments are then unknown.
     Cover(String, usize, oneshot::Sender<bool>),
     Describe(oneshot::Sender<Description>),
     Delete(oneshot::Sender<Deleted>),

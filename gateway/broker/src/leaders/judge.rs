@@ -154,8 +154,8 @@ impl Judge {
     }
 }
 
-/// Returns one of the cheapest gateways, if it is clearly better than `leader`. Among equally cheap gateways, it picks
-/// the one that leads the fewest partitions.
+/// Returns one of the cheapest gateways, if it is clearly better than `leader`. Among those that are about as cheap
+/// as the cheapest, it picks the one that leads the fewest partitions.
 fn better_than<'a>(leader: &Candidate, others: impl Iterator<Item = &'a Candidate>) -> Option<NodeId> {
     let leader_ms = leader.cost_ms()?;
     let costs = others.filter_map(|candidate| Some((candidate, candidate.cost_ms()?)));

@@ -2,8 +2,8 @@
 //! missing.
 //!
 //! Each topic has at most one lookup open at the registry, and a failed lookup is followed by a pause. That bounds the
-//! requests that producers can cause. Refusals therefore need not be cached, where the next registration would make
-//! them stale.
+//! requests that producers can cause. It also avoids a cache of refusals, which the next registration would make
+//! stale.
 
 use super::log::{Log, SCHEMAS_MAX};
 use super::schema::{REFERENCES_MAX, Schema};

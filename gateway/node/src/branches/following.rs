@@ -94,8 +94,8 @@ pub fn will_rewind(data_dir: &Path) -> bool {
 
 /// Returns a branch, followed by the branches that depend on it.
 ///
-/// Partitions that were registered in a branch of the system ledger are left out whole. The exception is our own
-/// partitions that were private before, which are published again.
+/// Each partition that was registered in a branch of the system ledger is returned too, as a branch from its first
+/// block. The exception is our own partitions that were private before, which are published again.
 pub fn with_dependants(node: &Node, branch: Branch) -> Result<Vec<Branch>, Failure> {
     let ledger = branch.reader.ledger();
     let shared = branch.shared;

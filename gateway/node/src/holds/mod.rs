@@ -1,4 +1,4 @@
-//! A hold lets a topic's owner pause a partner's pulls or writes, until it releases or revokes the partner.
+//! A hold lets a topic's owner pause a partner's pulls, writes or both, until it releases or revokes the partner.
 //!
 //! Batches that a contract quarantines are a different matter: see
 //! [`contracts::quarantine`](crate::contracts::quarantine).

@@ -1,8 +1,8 @@
 //! Makes the stores agree with the ledgers, which say what a node must hold and what it must not.
 //!
-//! Each partition has one task, which the [controller](crate::controller) starts. Each of the steps below has a durable
-//! cursor. Events only wake the task: a step compares its cursor with the ledger, so a missed event delays work but
-//! never loses it.
+//! Each partition has one task, which the [controller](crate::controller) starts. Most of the steps below have a
+//! durable cursor. Events only wake the task: a step compares its progress with the ledger, so a missed event delays
+//! work but never loses it.
 //!
 //! | module | step |
 //! |---|---|

@@ -108,7 +108,8 @@ fn count_pending(ledgers: &Ledgers, system: &SystemState) -> usize {
     pending
 }
 
-/// Submits a change, and waits for as long as that takes. No retry is needed, because the replica resends it.
+/// Submits a change, and waits for as long as that takes, because the replica resends it by itself. If the submission
+/// fails, the change stays queued for another attempt.
 async fn forward(ledgers: &Ledgers, Queued { numbered, node, .. }: Queued) {
     if node != ledgers.node && ledgers.consensus.responds(node) {
         sleep(STEP_IN_AFTER).await;

@@ -91,7 +91,7 @@ pub fn with_successor(
                 format!("the network has or had a node {}: begin again in an empty directory", successor.id).into()
             );
         }
-        // Make the change under rules 0.3, which backups and takeovers need.
+        // The network must already follow at least rules 0.3, because backups and takeovers need them.
         let mut change = roster.change_under(Rules::THIRD, part);
         root.consent(roster, &mut change);
         agreement.propose(change)?;

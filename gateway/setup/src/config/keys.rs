@@ -77,8 +77,9 @@ impl KeyFiles {
 }
 
 impl ProcessConfig {
-    /// Checks at start-up that all encrypted keys can be opened, including those that are needed only later. If none is
-    /// encrypted yet, checks that the key command works, for keys that the process will create.
+    /// Checks at start-up that the node's encrypted keys can be opened, including those that are needed only later. The
+    /// root's keys are left out. If no key is encrypted yet, checks that the key command works, for keys that the
+    /// process will create.
     pub(super) fn check_keys_open(&self) -> Result<(), Mistakes> {
         let mut encrypted = key_file::keys_in(&self.keys).unwrap_or_default();
         encrypted.retain(|path| !key_file::is_of_root(path) && key_file::is_encrypted(path).unwrap_or(false));

@@ -1,7 +1,7 @@
 //! Tests changes of who sequences a topic.
 //!
-//! The ordering switches between the network and the owner while clients use the topic. Other events must leave the
-//! topic's replicas unchanged.
+//! The ordering switches between the network and the owner while clients use the topic. The tests also check that
+//! a topic keeps or regains its replicas when nodes restart or are replaced.
 
 use crate::common::{BY_NETWORK, BY_OWNER, SEALED, holds, settle_with_receipts};
 use std::time::Duration;

@@ -134,7 +134,7 @@ impl Remote {
         from_json(&self.send(question).await?)
     }
 
-    /// Sends a POST, and returns the whole response body.
+    /// Sends a request, and returns the whole response body.
     pub async fn send(&mut self, request: &impl Request) -> Result<Bytes, RemoteError> {
         let response = self.open(request).await?;
         self.rest(response).await
@@ -145,7 +145,7 @@ impl Remote {
         Ok(self.watched(response.collect()).await?.to_bytes())
     }
 
-    /// Sends a POST, and returns the response body for reading with [`Remote::next`]. An error status is an error.
+    /// Sends a request, and returns the response body for reading with [`Remote::next`]. Fails on an error status.
     pub async fn open(&mut self, request: &impl Request) -> Result<Incoming, RemoteError> {
         self.open_encoded(request.encode()).await
     }
@@ -163,7 +163,7 @@ impl Remote {
         })
     }
 
-    /// Like [`Remote::open`], but takes any method, and returns the response whatever its status.
+    /// Like [`Remote::open`], but takes an encoded request, and returns the response whatever its status.
     pub async fn request(&mut self, encoded: Encoded) -> Result<(StatusCode, Incoming), RemoteError> {
         let Encoded { method, target, body } = encoded;
         let request =

@@ -23,7 +23,7 @@ type Certificates = Vec<CertificateDer<'static>>;
 /// A client's certificate with its issuers, and its key.
 pub(super) type Identity = (Certificates, PrivateKeyDer<'static>);
 
-/// Reads the trusted certificates from PEM text or, failing that, from a path. Returns `None` if the system's
+/// Reads the trusted certificates from PEM text or, if none is given, from a path. Returns `None` if the system's
 /// certificates should be used, which librdkafka's path `probe` also asks for.
 pub(super) fn authorities(text: Option<&str>, path: Option<&str>) -> Result<Option<Certificates>, CliError> {
     Ok(match (text, path.filter(|path| *path != "probe")) {

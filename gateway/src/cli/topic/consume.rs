@@ -23,7 +23,7 @@ use waybill_types::plural::count;
 /// How long the command waits silently for a topic or batch. One that has just been created or sent takes a moment to
 /// arrive.
 const QUIET_FOR: Duration = Duration::from_secs(5);
-/// The pause before the next fetch, after a fetch that returned only errors.
+/// The pause after a fetch that returned no batch, and an error for at least one partition.
 const PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, clap::Args)]
@@ -192,8 +192,8 @@ impl Consumer<'_> {
                 topic: reading.topic.clone(),
                 offsets,
                 is_read_committed: *isolation_level == Isolation::ReadCommitted,
-                // Do not fetch ahead on a lazy topic: our organisation signs for everything fetched, whether or not it
-                // is printed.
+                // If the command may stop early, do not fetch ahead on a lazy topic. Our organisation signs for
+                // everything that is fetched, whether or not it is printed.
                 is_one_batch: reading.is_lazy && (count.is_some() || *until_end),
             };
             let response = remote.retrying(async |remote| remote.send(&request).await).await?;

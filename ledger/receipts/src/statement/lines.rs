@@ -171,7 +171,7 @@ impl Lines<'_> {
         Ok(end)
     }
 
-    /// Adds the lines of the batches from `next` on, which only our replica has because they are not certified yet.
+    /// Adds the lines of the batches from `first` on, which only our replica has because they are not certified yet.
     pub fn uncertified(&self, reader: &Reader, first: Offset, add: Add<'_>) -> Result<(), SourceError> {
         for page in reader.pages(first..reader.log_end_offset()) {
             for entry in page?.iter().filter(|entry| !entry.is_marker()) {

@@ -66,7 +66,7 @@ struct OfTopic {
     /// Each party, with the leaf that made it a party.
     parties: BTreeMap<OrgId, Index>,
     writers: BTreeMap<OrgId, Index>,
-    /// Each leaf that concerns the topic, with the leaf from which on it does so.
+    /// Each leaf that concerns the topic, with the leaf that made it concern the topic.
     leaves: BTreeMap<Index, Index>,
     holds: Vec<Index>,
 }

@@ -69,7 +69,7 @@ impl Archive {
     }
 }
 
-/// Returns ascending keys after `key`, each sharing a prefix with it that is no longer than the one before.
+/// Returns ascending keys after `key`, which share ever shorter prefixes with it and so lie ever further ahead.
 fn keys_after(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     (0..key.len().max(1)).rev().flat_map(move |length| {
         let bytes = [1, 16, 128].into_iter().filter_map(move |step| key.get(length).unwrap_or(&0).checked_add(step));

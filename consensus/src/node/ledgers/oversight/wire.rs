@@ -28,7 +28,7 @@ codec_struct!(Offer { certificate, extends });
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Signed(Countersignature),
-    /// The witness signed this checkpoint last, and the offer does not prove that it extends it.
+    /// The witness signed this checkpoint last, and the offer has no proof from a tree that the witness knows.
     HasSigned(Box<Certificate>),
     /// The witness does not know the ledger or the epoch yet, or the offer conflicts with what it knows.
     Refused,

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 /// How long a frame may take for each of its [`STEPS`] parts while others wait for its memory.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// The number of steps in which a frame must arrive. There are few enough that the largest frame passes at about 5
-/// Mbit/s, and each is large enough that a trickle cannot hold memory for minutes.
+/// The number of steps in which a frame must arrive. More steps allow a slower client. With this many, the largest
+/// frame passes at about 5 Mbit/s, and a trickle cannot hold memory that others wait for beyond three minutes.
 const STEPS: usize = 16;
 
 /// The budget that all large frames of a node share.

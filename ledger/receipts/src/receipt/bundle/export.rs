@@ -155,8 +155,8 @@ fn add_signers(proved: &Certified, carried: &mut Carried) {
 pub(super) struct Cursor<'a> {
     pub view: LedgerView<'a>,
     receiver: Option<&'a OrgId>,
-    /// Whether this is a file's receipt. If so, it omits evidence that says nothing about the file's content, and
-    /// drops, which can name a thousand other files.
+    /// Whether this is a file's receipt. If so, it omits evidence that says nothing about the file's content. It also
+    /// omits drops, because one drop can name a thousand other files.
     pub is_of_file: bool,
     pub next: Offset,
     pub last: Offset,
