@@ -395,7 +395,7 @@ impl Node {
         let roster = self.roster();
         let is_core = |contact: &Contact| roster.owner(contact.node).is_some_and(|org| roster.is_core(org));
         if self.is_member() {
-            roster.is_alone() || self.contacts().iter().any(is_core)
+            roster.are_we_removed() || self.contacts().iter().any(is_core)
         } else {
             self.global_leader().is_some()
         }

@@ -409,7 +409,7 @@ impl Roster {
         };
         // A change of role alone shows only in the revision.
         self.revision + earlier.parts.len() as u64 == earlier.revision + self.parts.len() as u64
-            && self.is_alone() == earlier.is_alone()
+            && self.are_we_removed() == earlier.are_we_removed()
             && self.parts.iter().all(is_kept_or_new)
             && known.next().is_none()
     }
@@ -432,7 +432,7 @@ impl Roster {
         let before = self.parts.insert(org.clone(), Arc::new(change.part.clone()));
         let is_new_member = before.is_none() && self.roles.of(org) != Role::Core;
         self.former.note(org, before.filter(|_| change.part.nodes.is_empty()));
-        if self.is_alone() {
+        if self.are_we_removed() {
             self.since_removal.push(Arc::new(change.part.clone()));
         }
         if !is_new_member {
@@ -551,7 +551,7 @@ impl Roster {
         self.core = self.organisations().filter(|org| self.roles.of(org) == Role::Core).cloned().collect();
         let core = self.members.iter().filter(|member| self.roles.of(&member.org) == Role::Core);
         let nodes: Vec<NodeId> = core.map(|member| member.node).collect();
-        if !self.is_alone() && self.generations.last() != Some(&nodes) {
+        if !self.are_we_removed() && self.generations.last() != Some(&nodes) {
             self.generations.push(nodes);
         }
     }

@@ -18,6 +18,7 @@ pub(crate) struct Seal {
     /// The commitment of this payload. A rewritten batch has had several payloads.
     pub(super) commitment: Commitment,
     pub(super) slot: Slot,
+    /// The hash of the right key, as the sealed payload states it. It is `None` if the payload is too short.
     pub(super) key_hash: Option<Digest>,
     pub(super) salt: Salt,
 }

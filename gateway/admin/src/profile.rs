@@ -140,7 +140,7 @@ impl Profile {
         let (waits_for_us, waits_for_it) = relation.waiting(&partner);
         Some(Profile {
             role: roster.role(them).map(|role| role.to_string()),
-            we_have_left: roster.is_alone(),
+            we_have_left: roster.are_we_removed(),
             root_fingerprint: roster.part(them).map(|part| part.org.root_key.fingerprint().0.to_string()),
             card: system.card(them).map(|signed| CardDetails::from(&signed.card)),
             connected,

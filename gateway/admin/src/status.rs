@@ -199,7 +199,7 @@ impl Status {
         let link = |peer: Peer| Link {
             role: roster
                 .role(&peer.org)
-                .filter(|_| !roster.is_alone())
+                .filter(|_| !roster.are_we_removed())
                 .map(|role| role.to_string())
                 .unwrap_or_default(),
             reason: node.why_unlinked(peer.node).filter(|_| !peer.connected).map(|reason| plain(&reason)),
@@ -229,7 +229,7 @@ impl Status {
         Status {
             organisation: ledgers.org.to_string(),
             node: ledgers.node.0,
-            role: roster.role(&ledgers.org).filter(|_| !roster.is_alone()).map(|role| role.to_string()),
+            role: roster.role(&ledgers.org).filter(|_| !roster.are_we_removed()).map(|role| role.to_string()),
             network: node.global().genesis().name.clone(),
             organisations: roster.organisations().count(),
             hides_members: system.hides_members(),

@@ -19,7 +19,7 @@ pub(super) struct PlainToken<'a> {
 pub(super) struct NotPlain;
 
 /// Whether the user name and password have acceptable lengths.
-pub(super) fn fits(user: &str, password: &str) -> bool {
+pub(super) fn has_valid_lengths(user: &str, password: &str) -> bool {
     (1..=USER_NAME_BYTES_MAX).contains(&user.len()) && (1..=PASSWORD_BYTES_MAX).contains(&password.len())
 }
 
@@ -32,7 +32,7 @@ impl<'a> PlainToken<'a> {
         else {
             return Err(NotPlain);
         };
-        if fits(user, password) { Ok(PlainToken { authorization, user, password }) } else { Err(NotPlain) }
+        if has_valid_lengths(user, password) { Ok(PlainToken { authorization, user, password }) } else { Err(NotPlain) }
     }
 }
 

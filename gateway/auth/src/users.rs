@@ -71,14 +71,14 @@ impl Users {
     pub(super) fn lookup(&self, user: &str, mechanism: ScramMechanism) -> Lookup {
         // Computed for real users too, to keep the timing equal. It takes microseconds.
         let decoy = self.decoy(user, mechanism);
-        // A node of release 0.3, or its backup, can put a password of `ANONYMOUS` on the ledger.
+        // A node of release 0.3, or its backup, can give the user `ANONYMOUS` a password. Nobody may log in with it.
         let found = self.organisation.credential(user, mechanism).filter(|_| !is_anonymous(user));
         Lookup { exists: found.is_some(), credential: found.unwrap_or(decoy) }
     }
 
-    /// Signs a user in outside of a Kafka connection, within the limits of PLAIN.
+    /// Signs a user in outside of a Kafka connection. The name and the password have the same limits as with PLAIN.
     pub async fn sign_in(&self, host: IpAddr, user: &str, password: &str) -> Option<Authenticated> {
-        let is_right = plain::fits(user, password) && self.check_password(host, user, password).await;
+        let is_right = plain::has_valid_lengths(user, password) && self.check_password(host, user, password).await;
         is_right.then(|| Authenticated::with_password(user, Mechanism::Plain))
     }
 
@@ -95,10 +95,10 @@ impl Users {
         let Ok(permit) = self.hashing.clone().acquire_owned().await else { return false };
         let password = password.to_string();
         let checked = spawn_blocking("log-in", move || {
-            let fits =
-                lookups.map(|(mechanism, lookup)| lookup.exists & fits(mechanism, &lookup.credential, &password));
-            // The permit comes back with the answer, so that later logins cannot overtake it.
-            (fits.into_iter().any(|fits| fits), permit)
+            let verdicts = lookups
+                .map(|(mechanism, lookup)| lookup.exists & is_password_of(mechanism, &lookup.credential, &password));
+            // Hold the permit until the answer has arrived, so that logins are answered in the order of their turns.
+            (verdicts.into_iter().any(|is_right| is_right), permit)
         });
         let is_right = checked.await.is_ok_and(|(is_right, _permit)| is_right);
         if is_right {
@@ -125,7 +125,7 @@ impl Users {
     }
 }
 
-fn fits(mechanism: ScramMechanism, credential: &ScramCredential, password: &str) -> bool {
+fn is_password_of(mechanism: ScramMechanism, credential: &ScramCredential, password: &str) -> bool {
     let salted = salted_password(mechanism, password.as_bytes(), &credential.salt, credential.iterations);
     let derived = from_salted_password(mechanism, Bytes::new(), credential.iterations, &salted);
     derived.stored_key.ct_eq(&credential.stored_key).into()

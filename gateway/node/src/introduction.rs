@@ -26,7 +26,8 @@ pub async fn introduce(node: &Node, id: NodeId, listeners: &[Arc<Listener>], key
     order(node, Command::ShareSecret(key)).await;
 }
 
-/// Replaces the key with which the organisation's nodes hide group names.
+/// Replaces the key with which the organisation's nodes hide group names. An operator asks for this by deleting the
+/// old key's file.
 pub async fn replace_group_key(node: &Node, key: Bytes) {
     order(node, Command::ReplaceSecret(key)).await;
 }
@@ -43,7 +44,7 @@ async fn order(node: &Node, command: Command) -> Answer {
     }
 }
 
-/// This gateway and the wanted others, with their addresses for a client of this listener, sorted by id.
+/// Lists this gateway and the others that `wanted` accepts, sorted by id, each with its address for this listener.
 pub fn gateways(
     node: &Node,
     me: NodeId,
@@ -53,8 +54,8 @@ pub fn gateways(
     let registered = node.organisation().gateways().into_iter();
     let others = registered.filter(|gateway| gateway.node != me && wanted(&gateway.node));
     let of_listener = others.filter_map(|gateway| {
-        let told = gateway.listeners.into_iter().find(|told| told.name == listener.name)?;
-        Some((gateway.node, Address { host: told.host, port: told.port }))
+        let advertised = gateway.listeners.into_iter().find(|it| it.name == listener.name)?;
+        Some((gateway.node, Address { host: advertised.host, port: advertised.port }))
     });
     let mut all: Vec<_> = of_listener.chain([(me, listener.address.clone())]).collect();
     all.sort_by_key(|(node, _)| *node);

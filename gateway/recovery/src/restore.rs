@@ -165,7 +165,7 @@ impl Restore {
             rejoin.append(&noted[..admission.unwrap_or(noted.len())]);
         }
         if !has_run
-            && !rejoin.is_alone()
+            && !rejoin.are_we_removed()
             && !rejoin.must_recreate(&successor)
             && rejoin.agreement().roster().count_among(&seed.system.replicas) < seed.system.replicas.quorum()
         {
@@ -292,7 +292,7 @@ async fn finish(
     let behind = written.map(|replica| replica.ledger).chain(backed_up).collect();
     let mut state = RestoreState { behind, ..state };
     // A backup from after the removal has every erasure that partners could still tell us of.
-    if source.agreement.roster().is_alone() {
+    if source.agreement.roster().are_we_removed() {
         state.behind.retain(|ledger| !node.global().system().is_frozen(ledger.topic));
     }
     state.save(data)?;

@@ -93,7 +93,7 @@ impl RestoringNode<'_> {
             executed_by(self.deadline(), node.submit_change(SystemChange::HideMembers(true))?).await?;
         }
         let mut agreement = rejoin.agreement();
-        if rejoin.is_alone() {
+        if rejoin.are_we_removed() {
             // Our organisation has been removed, so no ledger carries the change to our remaining nodes. Call them
             // directly.
             rejoin.call_others(successor, port.route(false)).await;

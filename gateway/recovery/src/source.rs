@@ -86,7 +86,8 @@ impl Source {
         }
         let noted = state.files.get(REMOVAL_FILE).map(Vec::<NetworkChange>::from_bytes).transpose()?;
         let agreement = agreement.seen_by(&ours.id, &noted.unwrap_or_default());
-        let is_successor = agreement.roster().is_alone() && agreement.roster().member(index.node) == Some(&signer);
+        let is_successor =
+            agreement.roster().are_we_removed() && agreement.roster().member(index.node) == Some(&signer);
         // Check who signed the backup. Anybody can encrypt to a root, but only a node that the root has admitted can
         // sign.
         let is_ours = agreement.missing().is_empty()

@@ -204,7 +204,7 @@ impl Agreement {
     pub fn seen_by(self, org: &OrgId, noted: &[NetworkChange]) -> Self {
         let departure = |changes: &[NetworkChange]| Departure::find(self.genesis.roster(), org, changes);
         let is_admitted_again = |noted: &Departure| {
-            !self.roster.is_alone() && self.changes.len() > noted.network_changes && self.is_back(org, noted)
+            !self.roster.are_we_removed() && self.changes.len() > noted.network_changes && self.is_back(org, noted)
         };
         match departure(noted).filter(|noted| !is_admitted_again(noted)).or_else(|| departure(&self.changes)) {
             Some(Departure { changes, network_changes, roster }) => {
@@ -274,7 +274,7 @@ impl Agreement {
     /// they are still valid. The others are returned, and must be made again. A removed organisation's view stays as it
     /// is.
     pub fn catch_up(&mut self, known: &[NetworkChange]) -> Result<Vec<NetworkChange>, GenesisError> {
-        if self.roster.is_alone() {
+        if self.roster.are_we_removed() {
             return Ok(Vec::new());
         }
         let same = self.changes.iter().zip(known).take_while(|(own, known)| is_same_change(own, known)).count();

@@ -42,7 +42,7 @@ impl Standpoint {
 
     /// Returns the roster to use if the organisation was removed from the network while this node belonged to it.
     pub fn alone(&self, ledgered: &Roster) -> Option<Arc<Roster>> {
-        if self.told.is_alone() {
+        if self.told.are_we_removed() {
             return Some(self.told.clone());
         }
         let newest = if ledgered.is_behind(&self.told) { &self.told } else { ledgered };

@@ -16,7 +16,7 @@ pub struct Departure {
     pub changes: Vec<NetworkChange>,
     /// The number of leading `changes` that are the network's.
     pub network_changes: usize,
-    /// The roster after all of them. It [is alone](Roster::is_alone).
+    /// The roster after all of them, in which [we are removed](Roster::are_we_removed).
     pub roster: Roster,
 }
 
@@ -80,12 +80,13 @@ impl Roster {
         Some(alone)
     }
 
-    /// Returns whether this is a removed organisation's roster, as made by [`alone`](Self::alone).
-    pub fn is_alone(&self) -> bool {
+    /// Returns whether our organisation has been removed from the network. Such a roster comes from
+    /// [`alone`](Self::alone).
+    pub fn are_we_removed(&self) -> bool {
         !self.since_removal.is_empty()
     }
 
-    /// If it [is alone](Self::is_alone): the organisation's nodes at its removal, and after each change since.
+    /// Lists our nodes at our [removal](Self::are_we_removed), and after each change since. Without one, it is empty.
     pub fn since_removal(&self) -> impl Iterator<Item = &OrganisationNodes> {
         self.since_removal.iter().map(Arc::as_ref)
     }
@@ -103,7 +104,7 @@ impl Roster {
     /// Applies a change if it is valid, and returns whether it was. A removed organisation's roster accepts only that
     /// organisation's own changes.
     fn try_apply(&mut self, change: &NetworkChange) -> bool {
-        let is_valid = match self.is_alone() {
+        let is_valid = match self.are_we_removed() {
             true => self.is_own(change) && self.check_under(Rules::NEWEST, change).is_ok(),
             false => self.check(change).is_ok(),
         };

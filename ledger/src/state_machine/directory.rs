@@ -104,7 +104,7 @@ impl SystemState {
     /// Whether our organisation has been removed from the network, and this topic is either the system ledger's or one
     /// that the network knows. This node's copies of such a topic's ledgers now serve only as evidence.
     pub fn is_frozen(&self, topic: TopicId) -> bool {
-        self.roster().is_alone() && !self.is_at_home(topic)
+        self.roster().are_we_removed() && !self.is_at_home(topic)
     }
 
     /// The organisation's home, if this is a directory.
@@ -162,7 +162,7 @@ impl SystemState {
     /// Whether a topic concerns other organisations: it has partners, a grant would give it some, or it is offered. A
     /// schema topic concerns others once the topic that it describes is published.
     pub fn concerns_others(&self, topic: &Topic) -> bool {
-        if self.roster().is_alone() {
+        if self.roster().are_we_removed() {
             return false;
         }
         if self.is_schema_topic(topic) {

@@ -188,7 +188,7 @@ impl SystemState {
     }
 
     fn is_limited(&self, org: &OrgId) -> bool {
-        self.rules().bound_organisations() && self.roster().is_member(org) && !self.roster().is_alone()
+        self.rules().bound_organisations() && self.roster().is_member(org) && !self.roster().are_we_removed()
     }
 
     fn shared_partitions(&self, org: &OrgId) -> u64 {

@@ -1,7 +1,8 @@
 //! Defines the conditions that an owner can set on a topic.
 //!
-//! The conditions are a contract, sealing, and a delivery deadline. The entries that install a contract and end a
-//! quarantine are here too.
+//! A contract is a WebAssembly module that checks each batch. Sealing encrypts each batch with a key of its own. A
+//! delivery deadline limits how long a sender may take to serve a batch. The entries that install a contract, and that
+//! end a quarantine, are here too. A quarantine withholds a sequenced batch from consumers.
 
 use crate::digest::{Commitment, Digest};
 use crate::ids::Offset;
@@ -122,7 +123,7 @@ pub enum Ruling {
     Release,
     /// No consumer ever gets the batch.
     Reject,
-    /// The batch is rejected because its deadline has passed. Any node can submit this ruling.
+    /// The batch is rejected because its quarantine has timed out. Any node can submit this ruling.
     Expire,
 }
 codec_enum!(Ruling { 1 => Release, 2 => Reject, 3 => Expire });

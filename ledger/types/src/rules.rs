@@ -26,7 +26,8 @@
 //!   cards; hidden members, and offers with an addressee; more organisations, grants and readers; share groups; a
 //!   change of the network that could be a replay must name a role.
 //! - **0.5** adds: rewrites are copied before they are sequenced; a node that is asked for its deferred evidence
-//!   reports when that evidence is not sequenced in time; a reader's choices change one at a time.
+//!   reports when that evidence is not sequenced in time; a reader's choices change one at a time; a node gives its
+//!   organisation's other nodes the blocks of deleted topics.
 //!
 //! # How a ledger switches to newer rules
 //! The ledger's replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of

@@ -320,19 +320,19 @@ impl Network {
     pub(crate) fn roster(&self) -> Arc<Roster> {
         let ledgered = self.global.system().roster().clone();
         let told = self.told.lock().clone();
-        if ledgered.is_alone() || !ledgered.is_behind(&told) { ledgered } else { told }
+        if ledgered.are_we_removed() || !ledgered.is_behind(&told) { ledgered } else { told }
     }
 
     pub(crate) fn adopt_roster(&self, roster: Roster) {
         {
             let mut told = self.told.lock();
             let ledgered = self.system().roster().clone();
-            let is_newer = match (roster.is_alone(), told.is_alone()) {
+            let is_newer = match (roster.are_we_removed(), told.are_we_removed()) {
                 // A hidden member's file may have organisations that it no longer hears of.
                 (false, false) if ledgered.viewer().is_some() && !ledgered.is_behind(&told) => {
                     ledgered.is_behind(&roster)
                 }
-                (is_alone, was_alone) => (is_alone, roster.revision()) > (was_alone, told.revision()),
+                (is_removed, was_removed) => (is_removed, roster.revision()) > (was_removed, told.revision()),
             };
             if !is_newer || only_dismisses_siblings(&ledgered, &roster, &self.identity) {
                 return;
@@ -396,7 +396,7 @@ impl Network {
         let node = self.me();
         let revision = roster.revision();
         match roster.member(node) {
-            Some(_) if roster.is_alone() => tracing::warn!(
+            Some(_) if roster.are_we_removed() => tracing::warn!(
                 revision,
                 "this organisation has been removed from the network: the node runs on alone, with its private topics and receipts"
             ),

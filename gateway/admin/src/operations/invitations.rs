@@ -52,7 +52,7 @@ impl Inviter {
     /// Describes this node as the one that invites. Fails if the node or its organisation has left the network.
     pub fn of(broker: &Broker) -> Result<Self, InvitationError> {
         let node = &broker.ledgers.consensus;
-        if node.roster().is_alone() {
+        if node.roster().are_we_removed() {
             return Err(InvitationError::Removed(node.org().clone()));
         }
         Ok(Inviter {

@@ -3,7 +3,7 @@
 use super::reference;
 use std::fmt::{Display, Write};
 
-/// A page of metrics. Each gets its `# HELP` line from `docs/reference/metrics.md`.
+/// A page of metrics. Each metric gets its `# HELP` line from `docs/reference/metrics.md`.
 #[derive(Debug)]
 pub struct Page(String);
 

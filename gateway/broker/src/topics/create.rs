@@ -60,7 +60,7 @@ impl Topics {
         let mut settings = settings::stored(&[], new.settings.clone(), self.copy_rule.is_in_force());
         // An explicit assignment to other organisations' nodes overrides our default ordering.
         let is_ours = new.assigned.iter().flatten().all(|nodes| system.are_own(&self.ledgers.org, nodes));
-        let usual = if system.roster().is_alone() { Ordering::Auto } else { self.settings.default_ordering };
+        let usual = if system.roster().are_we_removed() { Ordering::Auto } else { self.settings.default_ordering };
         let default = Some(usual).filter(|_| is_ours && system.rules().know_owner_ordering());
         let ordering = Ordering::of(&settings).or(default).filter(|ordering| *ordering != Ordering::Network);
         settings.extend(ordering.map(|ordering| (DEFAULT_ORDERING.to_owned(), ordering.to_string())));
@@ -112,8 +112,8 @@ impl Topics {
         let system = self.ledgers.system();
         let own = &self.ledgers.org;
         let partners = self.settings.default_readers.iter();
-        let is_alone = system.roster().is_alone();
-        let partners = partners.filter(move |org| *org != own && !is_alone);
+        let is_removed = system.roster().are_we_removed();
+        let partners = partners.filter(move |org| *org != own && !is_removed);
         let in_network = partners.filter(move |org| {
             let is_there = system.roster().part(org).is_some();
             if !is_there {

@@ -11,10 +11,10 @@ use waybill_types::access::PartnerOperation;
 use waybill_types::txn::{Marker, TxnId};
 use waybill_types::{LedgerEntry, LedgerId, Rules};
 
-/// Resubmitting is harmless, since the state machine accepts one marker per transaction.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// Tries until the transaction, which began at `since_ms`, is not open on the partition any more.
+/// Submits the marker until the transaction, which began at `since_ms`, is not open on the partition any more.
+/// Resubmitting is harmless, since the state machine accepts one marker per transaction.
 pub(super) async fn write(ledgers: &Ledgers, ledger: LedgerId, marker: Marker, since_ms: u64) {
     loop {
         let replica = ledgers.consensus.replica(ledger);
@@ -66,6 +66,6 @@ pub async fn catch_up(ledgers: &Ledgers, replica: &ReplicaHandle) -> bool {
         && reader.config().is_some_and(|config| may_write(&config, org) && may_read(&config, org));
     // This entry names no transaction. It serves as a barrier, because it executes after everything that was decided
     // before it.
-    let question = LedgerEntry::Expired(TxnId::none_of(org.clone()));
-    !may_have_some || is_executed(replica, "a barrier", question).await
+    let barrier = LedgerEntry::Expired(TxnId::none_of(org.clone()));
+    !may_have_some || is_executed(replica, "a barrier", barrier).await
 }

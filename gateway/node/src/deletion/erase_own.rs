@@ -41,7 +41,7 @@ pub async fn is_the_only_way(
     let is_entitled = topic.owner == ledgers.org || senders.iter().all(|sender| *sender == ledgers.org);
     let is_followed = system.topic(topic.id).is_some() && node.replica(ledger).is_some_and(|it| node.follows(&it));
     let has_lost_partner = roster.has_left(&topic.owner) || has_lost_senders;
-    Ok(roster.is_alone() || has_lost_orderers || has_lost_partner && !(is_entitled && is_followed))
+    Ok(roster.are_we_removed() || has_lost_orderers || has_lost_partner && !(is_entitled && is_followed))
 }
 
 /// Erases our copies of the batches or files that have these offsets. Returns the range from the first to the last
@@ -58,7 +58,7 @@ pub async fn erase(
     let system = ledgers.system();
     let all_know =
         || node.rules().nodes.iter().all(|it| it.about.as_ref().is_some_and(|it| it.rules.know_own_erasures()));
-    let is_known = system.rules().know_own_erasures() || system.roster().is_alone() && all_know();
+    let is_known = system.rules().know_own_erasures() || system.roster().are_we_removed() && all_know();
     if !is_known {
         return Err(EraseError::RulesTooOld);
     }

@@ -127,15 +127,15 @@ impl Monitor {
         let unwritable = self.quorums.unwritable();
         let withheld = self.restore_catch_up.withheld(node);
         let system = self.ledgers.system();
-        let is_alone = system.roster().is_alone();
+        let is_removed = system.roster().are_we_removed();
         let exists = |ledger: LedgerId| ledger == LedgerId::SYSTEM || system.topic(ledger.topic).is_some();
         let stalled = node.waits().stalled(|ledger| exists(ledger) && !system.is_frozen(ledger.topic));
         let stalled =
             Vec::from_iter(stalled.iter().map(|(ledger, reason)| format!("{}: {reason}", describe(&system, *ledger))));
         let warnings = [
-            is_alone.then(|| Problem::removed(node.org())),
+            is_removed.then(|| Problem::removed(node.org())),
             (!away.is_empty()).then(|| Problem::peers_away(&away)),
-            (!is_alone && self.lacks_quorum(&peers)).then(Problem::no_quorum),
+            (!is_removed && self.lacks_quorum(&peers)).then(Problem::no_quorum),
             (!node.reaches_organisation_majority()).then(Problem::no_majority),
             (!unwritable.is_empty()).then(|| Problem::unwritable(&unwritable, node.org())),
             (!wrong_clocks.is_empty()).then(|| Problem::peer_clocks(&wrong_clocks)),

@@ -178,7 +178,7 @@ pub struct Pending {
 
 /// Our changes of access that wait for the system ledger or for other writers, oldest first.
 pub fn pending(system: &SystemState) -> Vec<Pending> {
-    if system.roster().is_alone() {
+    if system.roster().are_we_removed() {
         return Vec::new();
     }
     let first_queued = system.queued().next().map_or(u64::MAX, |queued| queued.numbered.number);

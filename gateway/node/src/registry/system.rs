@@ -18,19 +18,19 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Whether a quorum of the system ledger's replicas is connected.
 pub fn reaches_system(ledgers: &Ledgers) -> bool {
-    !ledgers.system().roster().is_alone() && awaited(ledgers).is_empty()
+    !ledgers.system().roster().are_we_removed() && awaited(ledgers).is_empty()
 }
 
 /// Refuses what concerns other organisations once ours has been removed.
 pub fn check_in_network(ledgers: &Ledgers) -> Result<(), Failure> {
-    if !ledgers.system().roster().is_alone() {
+    if !ledgers.system().roster().are_we_removed() {
         return Ok(());
     }
     let reason = format!("{} has been removed from the network, so only its private topics can change", ledgers.org);
     Err(Failure::new(Refusal::InvalidRequest, reason))
 }
 
-/// The replicas that are away, if they leave no quorum.
+/// Returns the replicas that do not respond, if the rest are no quorum. An empty list means that there is a quorum.
 fn awaited(ledgers: &Ledgers) -> Vec<Member> {
     let node = &ledgers.consensus;
     let replicas = ledgers.consensus.system_replicas();
@@ -80,8 +80,8 @@ pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Ins
 
 /// Predicts the ledger's rejection of a change, if we are a member beyond its limit.
 ///
-/// Such a member may still remove things, but must not fill the ledger with attempts that fail. Other organisations let
-/// the ledger decide, since their copy may be behind.
+/// Such a member may still remove things, but must not fill the ledger with attempts that fail. If we are within our
+/// limit, or have none, we let the ledger decide, since our copy may be behind.
 fn foreseen_beyond_limit(ledgers: &Ledgers, change: &SystemChange) -> Option<Rejection> {
     let system = ledgers.system();
     system.usage(&ledgers.org, Measure::SystemBytes).filter(|usage| usage.is_over())?;

@@ -1,4 +1,7 @@
-//! Stamps a canonical batch with the offset that the ledger assigned, so that it is ready for a consumer.
+//! Holds a batch as a consumer gets it, with the offset that the ledger assigned.
+//!
+//! The stored, canonical batch has no offset, because the sender commits to it before it is sequenced. This module also
+//! builds the batches that nobody stores: transactions' markers, and empty batches in place of removed records.
 
 use bytes::{Bytes, BytesMut};
 use crc32c::{crc32c, crc32c_combine};
@@ -71,7 +74,8 @@ impl Stamped {
         stamped
     }
 
-    /// Makes it a batch of this producer's transaction.
+    /// Marks the batch as transactional, under this producer id. Consumers skip aborted batches by their producer id,
+    /// so a fetch response must give each aborted transaction an id that no other batch in its range has.
     pub(crate) fn move_to_txn_of(&mut self, producer_id: i64) {
         let old = self.header();
         if !old.is_transactional() || old.producer_id != producer_id {
@@ -80,7 +84,7 @@ impl Stamped {
     }
 
     /// Replaces the header without reading the records. The new checksum is derived from the old one (CRCs are linear),
-    /// so a damaged batch still fails its check.
+    /// so a damaged batch still fails its check. `new.crc` must therefore still be the old checksum.
     fn replace_header(&mut self, mut new: Header) {
         let checked = |header: &[u8]| crc32c(&header[CHECKED_FROM..]);
         new.crc ^= crc32c_combine(checked(&self.header) ^ checked(&new.write()), 0, self.records.len());

@@ -121,19 +121,19 @@ impl RejoinClient {
     /// Like `learn`. A list that `has_gaps` does not show in which order the network made its changes, so it can only
     /// extend our list.
     fn learn_from(&self, changes: &[NetworkChange], has_gaps: bool) {
-        if !self.is_alone() {
+        if !self.are_we_removed() {
             self.learn_of_network(changes, has_gaps);
         }
         let agreement = &mut self.known().agreement;
         let seen = agreement.clone().seen_by(&self.root.part().org.id, changes);
-        if !agreement.roster().is_alone() || seen.changes().len() > agreement.changes().len() {
+        if !agreement.roster().are_we_removed() || seen.changes().len() > agreement.changes().len() {
             *agreement = seen;
         }
     }
 
     /// Whether our organisation has been removed from the network, so that only its root has a say.
-    pub fn is_alone(&self) -> bool {
-        self.known().agreement.roster().is_alone()
+    pub fn are_we_removed(&self) -> bool {
+        self.known().agreement.roster().are_we_removed()
     }
 
     fn learn_of_network(&self, changes: &[NetworkChange], has_gaps: bool) {
@@ -170,7 +170,7 @@ impl RejoinClient {
     /// Whether the system ledger must be re-created, because it has no quorum without the nodes that the successor
     /// replaces.
     pub fn must_recreate(&self, successor: &NodeEntry) -> bool {
-        if self.is_alone() {
+        if self.are_we_removed() {
             return false;
         }
         let system = &self.known().system;
@@ -261,7 +261,7 @@ impl RejoinClient {
                 let unheard = roster
                     .must_be_heard(&successor.org)
                     .filter(|org| !known.heard.contains(*org) && is_awaited(roster, org));
-                let is_heard = roster.is_alone()
+                let is_heard = roster.are_we_removed()
                     || known.heard.iter().any(|org| roster.is_core(org))
                     || roster.node(successor.id).is_some();
                 (recreates, unheard.map(OrgId::to_string).collect::<Vec<_>>(), is_heard)
@@ -300,7 +300,7 @@ impl RejoinClient {
     pub async fn call_others(&self, successor: &NodeEntry, route: Route) -> String {
         let calls_all = self.must_recreate(successor);
         let roster: Roster = self.known().agreement.roster().clone();
-        let parts = roster.parts().filter(|part| calls_all || roster.is_alone() || roster.is_core(&part.org.id));
+        let parts = roster.parts().filter(|part| calls_all || roster.are_we_removed() || roster.is_core(&part.org.id));
         let mut calls = Vec::new();
         for entry @ NodeEntry { id, org, .. } in parts.flat_map(|part| &part.nodes) {
             let is_called = *org != successor.org || self.kept.contains(id);

@@ -24,7 +24,7 @@ pub struct Removal {
 impl Removal {
     /// `agreement` is the one that the node has started with, and `dir` its data directory.
     pub fn new(agreement: &Agreement, dir: &Path) -> Self {
-        let changes = if agreement.roster().is_alone() { agreement.changes().to_vec() } else { Vec::new() };
+        let changes = if agreement.roster().are_we_removed() { agreement.changes().to_vec() } else { Vec::new() };
         let file = SmallFile::new(dir.join(REMOVAL_FILE));
         Removal { founders: agreement.genesis.roster(), file, changes: changes.into() }
     }
@@ -50,7 +50,7 @@ impl Removal {
             true => !departure.roster.lacks_changes_of(node.org(), &ours),
             false => departure.network_changes as u64 > ours.revision(),
         };
-        (ours.is_alone() || is_news).then_some(departure)
+        (ours.are_we_removed() || is_news).then_some(departure)
     }
 
     /// Stores a departure and adopts its roster, if it has more changes than the node knew.

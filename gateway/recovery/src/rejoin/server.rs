@@ -115,7 +115,7 @@ impl RejoinServer {
         let mut calls = Vec::new();
         for entry in node.linked().iter().filter_map(|member| of_links.node(member.node)) {
             // One of our nodes may be the only one that has heard of our removal.
-            let is_cut_off = entry.org == *node.org() && !roster.is_alone() && !hears_others;
+            let is_cut_off = entry.org == *node.org() && !roster.are_we_removed() && !hears_others;
             let is_asked =
                 if entry.id == node.id() { is_alone } else { node.links().refuses_us(entry.id) || is_cut_off };
             let address = protocol::address_for(node.org(), entry).filter(|_| is_asked);
@@ -156,7 +156,7 @@ impl RejoinServer {
         }
         let former = node.global().scrutiny().keyring().holder_of(key)?.clone();
         // Partners are not told what our root has changed since our removal.
-        if node.roster().is_alone() && former.org != *node.org() {
+        if node.roster().are_we_removed() && former.org != *node.org() {
             return None;
         }
         let mut view = self.view(&former.org).await?;
@@ -257,7 +257,7 @@ impl Side for RejoinServer {
                     return followed.map_err(|error| format!("the removal cannot be noted: {error}"));
                 }
             }
-            if node.roster().is_alone() {
+            if node.roster().are_we_removed() {
                 return Ok(());
             }
             // The roster has verified the signatures.

@@ -328,7 +328,8 @@ impl NodeConfig {
         {
             // This is only a warning: the organisation may be about to join, or may have joined since the genesis file
             // was last synced.
-            for org in named.iter().filter(|org| !members.contains(&org.as_str()) && !prepared.roster.is_alone()) {
+            for org in named.iter().filter(|org| !members.contains(&org.as_str()) && !prepared.roster.are_we_removed())
+            {
                 let genesis = process.genesis();
                 let members = members.join(", ");
                 let what = format!(

@@ -250,7 +250,7 @@ impl ProcessConfig {
     /// Writes the genesis file. If the organisation has been removed, also stores its list of changes in the data
     /// directory, since only it knows some of them.
     pub fn save_agreement(&self, agreement: &Agreement) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        if agreement.roster().is_alone() {
+        if agreement.roster().are_we_removed() {
             waybill_storage::files::store(&self.data_dir.join(REMOVAL_FILE), &agreement.changes().to_vec().to_bytes())?;
         }
         Ok(agreement.save(&self.genesis)?)

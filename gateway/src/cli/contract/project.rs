@@ -79,8 +79,8 @@ pub fn load(path: &Path) -> Result<(PathBuf, Module), CliError> {
     Ok((file, module))
 }
 
-/// Names the functions that use floating point. This takes a second build, because the release module is stripped and
-/// most of its functions are inlined.
+/// Names the functions that use floating point, which the sandbox refuses. This takes a second build, because the
+/// release module is stripped and most of its functions are inlined.
 fn floats_by_name(directory: &Path) -> Option<String> {
     let profile = [("CARGO_PROFILE_RELEASE_STRIP", "debuginfo"), ("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0")];
     explain_floats(&fs::read(compile(directory, &profile).ok()?).ok()?)

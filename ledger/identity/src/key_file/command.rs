@@ -28,7 +28,7 @@ const QUOTED_CHARACTERS_MAX: usize = 400;
 const TOKEN_CHARACTERS_MIN: usize = 20;
 const POLL: Duration = Duration::from_millis(5);
 /// How long a failure is cached, so that files read right after it do not each wait for a command that hangs.
-const FAILURE_STANDS: Duration = Duration::from_secs(2);
+const FAILURE_CACHED_FOR: Duration = Duration::from_secs(2);
 const SHELL_OPERATORS: [&str; 7] = ["|", "||", "&&", ";", "<", ">", "&"];
 
 /// A program, with its arguments, that prints the secret. It runs when the secret is first needed, and the process then
@@ -99,7 +99,7 @@ impl KeyCommand {
 
     pub(super) fn secret(&self) -> Result<Secret, String> {
         let mut last = self.last.lock();
-        last.take_if(|last| last.secret.is_err() && last.at.elapsed() > FAILURE_STANDS);
+        last.take_if(|last| last.secret.is_err() && last.at.elapsed() > FAILURE_CACHED_FOR);
         let run = || Outcome { secret: self.run(), at: Instant::now(), is_confirmed: false };
         last.get_or_insert_with(run).secret.clone()
     }
@@ -143,6 +143,7 @@ impl KeyCommand {
         }
         let said = quote(&errors, &output);
         match ended.map_err(|error| failed(format!("cannot be read: {error}")))? {
+            // The wait ends early if the command prints too much. Report that as a wrong secret, not as a time-out.
             _ if output.len() > OUTPUT_BYTES_MAX => Secret::printed(&output).map_err(failed),
             Some(status) if status.success() => Secret::printed(&output).map_err(failed),
             Some(status) => {
@@ -164,8 +165,8 @@ impl Secret {
         // The command may print a file that an editor saved, so decode the output like a text file.
         let text = waybill_storage::text_file::decode(output).unwrap_or_default();
         let line = text.as_bytes().trim_ascii();
-        let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=-_".contains(byte);
-        if SECRET_CHARACTERS.contains(&line.len()) && line.iter().all(is_digit) {
+        let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=-_".contains(byte);
+        if SECRET_CHARACTERS.contains(&line.len()) && line.iter().all(is_allowed) {
             return Ok(Secret(line.to_vec()));
         }
         Err(format!(
