@@ -102,7 +102,7 @@ cluster-bench *options:
 
 # How long a receipt takes to verify; one of your own: `just receipt-bench FILE GENESIS`.
 receipt-bench *files:
-    cargo run --release -p waybill-ledger --example receipt_bench -- {{files}}
+    cargo run --release -p waybill-receipts --example receipt_bench -- {{files}}
 
 # What the example contracts cost per batch and per record.
 contract-bench:
