@@ -96,10 +96,12 @@ impl Peer {
     }
 }
 
-/// A node may end a connection with a TLS alert, so every error except a timeout counts as the end.
+/// A node may end a connection with a TLS alert, so every error counts as the end, except a timeout and a response that
+/// is cut off.
 fn unless_closed<T>(result: io::Result<T>) -> Option<T> {
     if let Err(error) = &result {
         assert_ne!(error.kind(), ErrorKind::WouldBlock, "neither an answer nor an end of the connection");
+        assert_ne!(error.kind(), ErrorKind::Other, "{error}");
     }
     result.ok()
 }

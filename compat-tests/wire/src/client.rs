@@ -130,9 +130,10 @@ impl Client {
     }
 
     /// Returns the next frame without its length, or the error that has ended the wait, such as a TLS alert.
+    /// If the frame has begun and does not end, the error's kind is [`ErrorKind::Other`].
     pub fn try_frame(&mut self) -> io::Result<Bytes> {
         let length = self.read_length()?;
-        self.read(length)
+        self.read(length).map_err(|error| io::Error::other(format!("the frame is cut off: {error}")))
     }
 
     /// Waits for the end of the connection, whatever comes before it.
