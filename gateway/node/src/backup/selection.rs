@@ -117,7 +117,8 @@ impl<'a> Selection<'a> {
         absent.retain(|_| holdings.next().is_some_and(|holding| !holding.is_readable()));
         // A backup has only one page under way, so it does not queue behind the reconciler's.
         let turns = &Turns::default();
-        Acquirer { node: self.node, connector: self.connector, replica: self.replica, turns }.acquire(&absent).await;
+        let Selection { node, connector, replica, .. } = self;
+        Acquirer { node, connector, replica, turns, will_retry: false }.acquire(&absent).await;
         Ok(())
     }
 

@@ -511,7 +511,13 @@ impl<'a> Work<'a> {
     }
 
     fn acquirer(self, replica: &'a ReplicaHandle) -> Acquirer<'a> {
-        Acquirer { node: self.node, connector: self.connector, replica, turns: &self.reconciler.pulling }
+        Acquirer {
+            node: self.node,
+            connector: self.connector,
+            replica,
+            turns: &self.reconciler.pulling,
+            will_retry: true,
+        }
     }
 
     fn log(self, replica: &'a ReplicaHandle) -> cleaner::Log<'a> {

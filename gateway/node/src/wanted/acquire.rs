@@ -34,6 +34,9 @@ pub(crate) struct Acquirer<'a> {
     pub connector: &'a Connector,
     pub replica: &'a ReplicaHandle,
     pub turns: &'a Turns,
+    /// Whether the caller tries again later. If so, each of our other nodes is first asked what it has, and is passed
+    /// over if it is slow to answer. Otherwise it is asked for the copies straight away.
+    pub will_retry: bool,
 }
 
 /// The search for one received batch.
@@ -101,10 +104,13 @@ impl Acquirer<'_> {
         let _turn = turns.acquire().await;
         for sibling in siblings::connectors(self.node) {
             let mut open: Vec<_> = searches.iter_mut().filter(|search| !search.is_found).collect();
-            let mut held = Vec::new();
-            if self.node.responds(sibling) {
-                held = whereabouts::held_by(self.node, sibling, self.replica.ledger, &entries_of(&open)).await;
-            }
+            let held = if !self.node.responds(sibling) {
+                Vec::new()
+            } else if self.will_retry {
+                whereabouts::held_by(self.node, sibling, self.replica.ledger, &entries_of(&open)).await
+            } else {
+                vec![true; open.len()]
+            };
             open.iter_mut().skip(held.len()).for_each(|search| search.is_awaited = true);
             let mut held = held.into_iter();
             open.retain(|_| held.next() == Some(true));

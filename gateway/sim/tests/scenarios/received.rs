@@ -347,6 +347,34 @@ fn nodes_that_join_after_a_suppliers_removal_fill_up_from_the_first() {
     });
 }
 
+/// A node says what it has only after its pending writes have ended, but it serves a copy at once.
+#[test]
+fn a_backup_gets_a_batch_that_its_node_lacks_from_siblings_whose_writes_hang() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.grow_to_three("acme");
+        supply(sim, "offers", &[LAZY], "a=was-read");
+        for name in sim.machines_of("acme") {
+            stores(sim, name, "was-read");
+        }
+        sim.send("globex", "offers", "b=read-later");
+        sim.sleep(A_WHILE);
+        sim.stop("acme");
+        sim.delete("acme", "data/inbox");
+        for name in SIBLINGS {
+            sim.slow_down_disk(name, Duration::from_secs(600));
+            sim.try_fetch(name, "globex.offers", 1).expect("the second batch");
+        }
+        sim.start(&["acme"]);
+        sim.sleep(A_WHILE);
+        assert!(!sim.is_on_disk("acme", "was-read"));
+
+        sim.back_up("acme");
+        assert!(sim.is_on_disk("acme", "was-read"));
+        SIBLINGS.iter().for_each(|name| sim.kill(name));
+    });
+}
+
 #[test]
 fn siblings_copy_what_one_node_has_read_of_a_lazy_topic_and_nothing_else() {
     scenario(|sim| {
