@@ -187,9 +187,10 @@ fn a_replaced_batch_that_a_node_gets_from_its_sibling_is_not_held_against_the_se
     scenario(|sim| {
         sim.configure("*", "log.cleaner.backoff.ms", "200");
         sim.core_of_four();
-        sim.grow_to_three("globex");
-        // So globex's nodes follow the ledger during a revocation too.
+        // Only a replica follows the ledger during a revocation. The topic is created while globex has one node, so
+        // that this node gets globex's replica.
         sim.share("acme", "prices", &[BY_NETWORK], &["globex"]);
+        sim.grow_to_three("globex");
         for records in ["eve=erased tea=stale oats=kept", "tea rye=kept", "ale=last"] {
             sim.send("acme", "prices", records);
         }
