@@ -50,8 +50,8 @@ define_stories build-suites install_all_packages together builds::{librdkafkas,f
 define_stories build-tools install_all_packages together builds::
 
 # These run one at a time. The checker writes until its faults are over, so beside other stories it does several times the
-# work. On busy processors, the backups replace a slow primary before it can hand over its view. The others compile
-# contracts, or the tool that makes packages, or run a cluster.
+# work. On busy processors, the other replicas replace a slow primary before it can hand over its view. The remaining
+# steps compile contracts, or the tool that makes packages, or run a cluster.
 define_stories checker install_all_packages alone checker::
 define_stories hand-over install_all_packages alone failures::leaders::a_slow_primary_
 define_stories contracts install_all_packages alone clients::contract_examples::
