@@ -36,10 +36,12 @@ fn migrate<M: Member>(tools: &Tools, network: &Network, name: &str, join: impl F
     let acme = network.kafka("acme");
     let globex = network.kafka("globex");
     create_topic(acme, name, 4, &[]).expect("a new topic");
+    let describe_state = || tools.run("kafka-consumer-groups", globex, &format!("--describe --group {name} --state"));
+    let is_stable = || rows(&describe_state(), &[name]).iter().flatten().any(|cell| *cell == "Stable");
     let mut sent = 0;
     let mut share = |step: &str, members: &mut [&mut M]| {
         sent += PARTITIONS;
-        share_and_read(&format!("{name}, {step}"), members, || {
+        share_and_read(&format!("{name}, {step}"), members, is_stable, || {
             produce_numbers(acme, name, PARTITIONS, sent - PARTITIONS..sent);
             numbers(sent - PARTITIONS..sent)
         })
@@ -51,7 +53,7 @@ fn migrate<M: Member>(tools: &Tools, network: &Network, name: &str, join: impl F
         });
     };
     let expect_assignor = |expected: &str| {
-        let state = tools.run("kafka-consumer-groups", globex, &format!("--describe --group {name} --state"));
+        let state = describe_state();
         assert_eq!(rows(&state, &[name])[0][3], expected, "{state}");
     };
 
@@ -82,9 +84,13 @@ fn migrate<M: Member>(tools: &Tools, network: &Network, name: &str, join: impl F
 }
 
 /// Waits for equal shares, and returns them. The members must read what is then produced, and nothing from before.
+///
+/// Nothing is produced until the group is stable. Before that, a heartbeat can raise a member's epoch during its
+/// commit, which then fails with `STALE_MEMBER_EPOCH`, and Java's tool never repeats a commit.
 fn share_and_read<M: Member>(
     step: &str,
     members: &mut [&mut M],
+    is_stable: impl Fn() -> bool,
     produce: impl FnOnce() -> Vec<String>,
 ) -> Vec<BTreeSet<i64>> {
     let mut read = Vec::new();
@@ -92,7 +98,7 @@ fn share_and_read<M: Member>(
         let shares: Vec<_> = members.iter_mut().map(|member| member.poll(&mut read)).collect();
         let all: BTreeSet<_> = shares.iter().flatten().collect();
         let equal = all.len() == PARTITIONS && shares.iter().all(|share| share.len() * shares.len() == PARTITIONS);
-        equal.then_some(shares)
+        (equal && is_stable()).then_some(shares)
     });
     let sent = produce();
     eventually(&format!("{step}: the members read and commit"), LIMIT, || {
