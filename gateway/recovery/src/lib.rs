@@ -43,7 +43,10 @@ mod running;
 mod source;
 
 pub use backup_files::{BackupError, BackupFiles, Checked, Updated};
-pub use recover::{Plan, Recover};
+pub use recover::{
+    Decision, Enquiry, Facts, Options, Plan, PlanText, Problem, Recover, Refusal, Request, Status, Step, Subject,
+    decide,
+};
 pub use rejoin::removal::Removal;
 pub use rejoin::server::serve_successors;
 pub use request::{Restore, Say, gap_advice};

@@ -1,7 +1,7 @@
 //! `waybill recover` diagnoses a node after an accident, and repairs it.
 //!
 //! If the node is running, the command asks it over HTTP, and makes only the repairs that need no stop. [`Recover`]
-//! handles a stopped node.
+//! handles a stopped node. Either way, [`decide`] chooses the steps.
 
 use super::backup::{TakeoverArguments, run_with_node};
 use super::client::{Preferred, ask, send};
@@ -13,20 +13,12 @@ use tokio::time::{Instant, sleep};
 use waybill_admin::operations::backups::Confirming;
 use waybill_admin::operations::health::ShowStatus;
 use waybill_admin::operations::recovery::Recovering;
-use waybill_admin::status::Status;
 use waybill_node::data_dir;
 use waybill_node::health::Kind;
-use waybill_recovery::{Plan, Recover, Restore};
+use waybill_recovery::{
+    Decision, Enquiry, Facts, Options, PlanText, Problem, Recover, Request, Restore, Status, Step, Subject, decide,
+};
 use waybill_setup::directory::{Listening, NodeDir, become_owner};
-
-/// The problems that can be repaired only while the node is stopped, each with a description of the repair.
-const NEED_A_STOP: [(Kind, &str); 5] = [
-    (Kind::LedgerTime, "sets the time of those ledgers back"),
-    (Kind::BlocksLost, "takes the blocks from the backup, or else goes on without them"),
-    (Kind::NeedsTakeover, "takes over those partitions"),
-    (Kind::PayloadsLost, "takes those batches that the backup has"),
-    (Kind::CertificateExpires, "renews the certificate for links"),
-];
 
 /// How long a node that has just started may take to reach a successor, and to find out whether it has a branch.
 const BRANCH_FOUND_WITHIN: Duration = Duration::from_secs(12);
@@ -90,85 +82,79 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     done
 }
 
-fn add_fields(Plan { found, steps, lost }: &Plan, is_confirmed: bool, out: &Output) {
+fn add_fields(PlanText { found, steps, lost }: &PlanText, is_confirmed: bool, out: &Output) {
     out.fields(json!({ "found": found, "steps": steps, "lost": lost, "confirmed": is_confirmed }));
 }
 
 async fn ask_node(arguments: &Arguments, out: &Output) -> Result<(), CliError> {
-    if arguments.was_reset {
-        return Err(CliError::Incomplete(
-            "--was-reset is for a stopped node: stop it, and run this on its machine".into(),
-        ));
+    let needs_stop = || {
+        CliError::Incomplete(
+            "the rest cannot be done while the node runs: stop it, and run this again on its machine".into(),
+        )
+    };
+    let options = Options { was_reset: arguments.was_reset, trusts_clock: arguments.trust_clock, ..Options::default() };
+    let mut facts = Facts::new(options, Subject::Running);
+    let plan = loop {
+        match decide(&facts) {
+            Decision::Needs(Enquiry::Status) => facts.status = Some(settled_status(arguments).await?),
+            Decision::Needs(_) => return Err(needs_stop()),
+            Decision::Refusal(_, refusal) => return Err(CliError::Incomplete(refusal.to_string())),
+            Decision::Plan(plan) => break plan,
+        }
+    };
+    // `--trust-clock` names its only step, which needs no preview and no further confirmation.
+    if !arguments.trust_clock {
+        add_fields(&plan.text(), arguments.yes, out);
+        plan.print(arguments.yes, &|line| say!(out, "{line}"));
     }
+    if arguments.yes || arguments.trust_clock {
+        for step in &plan.steps {
+            match step {
+                Step::Request(request) => say!(out, "{}", send_request(arguments, request).await?),
+                Step::AfterStop(_) => {}
+                _ => return Err(needs_stop()),
+            }
+        }
+    }
+    if plan.needs_stop() { Err(needs_stop()) } else { Ok(()) }
+}
+
+/// Sends a request to the running node, and returns what that says about it.
+async fn send_request(arguments: &Arguments, request: &Request) -> Result<String, CliError> {
     let address = arguments.node.address(Preferred::Trader)?;
-    if arguments.trust_clock {
-        say!(out, "{}", send(&address, &Recovering::TrustClock).await?);
-        return Ok(());
+    match request {
+        Request::TrustClock => send(&address, &Recovering::TrustClock).await,
+        Request::Serve => send(&address, &Confirming {}).await,
+        Request::LeaveBranches => send(&address, &Recovering::LeaveBranches).await,
     }
-    let mut status: Status = ask(&address, &ShowStatus).await?;
+}
+
+/// Asks the running node for its status, and again for a while if it may be about to find a branch.
+async fn settled_status(arguments: &Arguments) -> Result<Status, CliError> {
+    let address = arguments.node.address(Preferred::Trader)?;
+    let mut status = facts_in(ask(&address, &ShowStatus).await?);
     let deadline = Instant::now() + BRANCH_FOUND_WITHIN;
     while may_find_branch(&status) && Instant::now() < deadline {
         sleep(ASK_EVERY).await;
-        status = ask(&address, &ShowStatus).await?;
+        status = facts_in(ask(&address, &ShowStatus).await?);
     }
-    let has = |kind| has_problem(&status, kind);
-    let found =
-        status.problems.iter().map(|problem| problem.text.trim_end_matches(": run `waybill recover`").to_owned());
-    let mut plan = Plan { found: found.collect(), ..Plan::default() };
-    if has(Kind::Restored) {
-        plan.steps.push(
-            "Serves partners, although an organisation that was off may know of later erasures or revocations.".into(),
-        );
-    }
-    if has(Kind::LeftOut) {
-        plan.steps.push("Writes those blocks to files with their records and receipts, restarts the node, and follows the takeover.".into());
-        plan.lost.push(
-            "Consumers can no longer read the records of those blocks. Send yours again, and restart their producers."
-                .into(),
-        );
-    }
-    let mut later: Vec<_> = NEED_A_STOP.into_iter().filter(|(kind, _)| has(*kind)).map(|(_, step)| step).collect();
-    let has_halted = (has(Kind::PartitionsHalted) || has(Kind::SystemHalted)) && !has(Kind::LeftOut);
-    later.extend(has_halted.then_some("compares its ledgers with partners', and makes a successor if it was reset"));
-    plan.steps.extend(later.iter().map(|step| format!("Once the node is stopped: {step}.")));
-    let mut siblings = status.links.iter().filter(|link| link.organisation == status.organisation).peekable();
-    let is_alone = siblings.peek().is_some() && siblings.all(|link| !link.connected);
-    plan.found.extend(
-        is_alone.then(|| {
-            "none of our other nodes is connected: start them, or add --dismiss-all if they are lost".to_owned()
-        }),
-    );
-
-    add_fields(&plan, arguments.yes, out);
-    if plan.present(arguments.yes, &|line| say!(out, "{line}")) {
-        if has(Kind::Restored) {
-            say!(out, "{}", send(&address, &Confirming {}).await?);
-        }
-        if has(Kind::LeftOut) {
-            say!(out, "{}", send(&address, &Recovering::LeaveBranches).await?);
-        }
-    }
-    if has(Kind::NoQuorum) && !has(Kind::LeftOut) {
-        say!(out, "Run this again once the other nodes are connected: they may show more.");
-    }
-    if plan.found.is_empty() && status.last_backup.is_some() {
-        say!(out, "Its backup was not looked at, since the node runs. `waybill backup` compares the two.");
-    }
-    if is_alone || !later.is_empty() {
-        return Err(CliError::Incomplete(
-            "the rest cannot be done while the node runs: stop it, and run this again on its machine".into(),
-        ));
-    }
-    Ok(())
+    Ok(status)
 }
 
-fn has_problem(status: &Status, kind: Kind) -> bool {
-    status.problems.iter().any(|problem| problem.kind == <&str>::from(kind))
+fn facts_in(status: waybill_admin::status::Status) -> Status {
+    let siblings = status.links.iter().filter(|link| link.organisation == status.organisation);
+    let problems = status.problems.iter().map(|it| Problem { kind: it.kind.clone(), text: it.text.clone() });
+    Status {
+        problems: problems.collect(),
+        siblings: siblings.clone().count(),
+        connected_siblings: siblings.filter(|link| link.connected).count(),
+        has_backup: status.last_backup.is_some(),
+    }
 }
 
 /// Returns whether the node shows the problems that precede the report of a branch, in which case it is worth waiting
 /// for that report.
 fn may_find_branch(status: &Status) -> bool {
     let signs = [Kind::Starting, Kind::NoQuorum, Kind::Unwritable, Kind::PartitionsHalted, Kind::SystemHalted];
-    !has_problem(status, Kind::LeftOut) && signs.into_iter().any(|kind| has_problem(status, kind))
+    !status.has(Kind::LeftOut) && signs.into_iter().any(|kind| status.has(kind))
 }

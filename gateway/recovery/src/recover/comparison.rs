@@ -1,43 +1,27 @@
 //! Compares the ledgers on a node's disk with its partners' copies and with its backup.
-//!
-//! Where those copies contradict the disk, they win, because partners must not be rolled back. The disk's blocks from
-//! that point on become a branch.
-
-use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, stream};
-use waybill_consensus::node::{Rewinds, Stretch};
+use waybill_consensus::node::Stretch;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_node::backup::describe;
 use waybill_node::branches::{Branch, with_dependants};
-use waybill_types::{Height, LedgerId};
+use waybill_types::Height;
 
-use super::Plan;
-use super::examination::{NodeCopy, incomplete};
+use super::examination::NodeCopy;
+use super::facts::{self, Comparison, Copies};
 use crate::Failure;
 use crate::source::Source;
-use waybill_types::plural::count;
 
 /// A peer answers only 16 of our calls at a time.
 const LEDGERS_AT_ONCE: usize = 8;
 
-#[derive(Default)]
-pub(super) struct Comparison {
-    /// The blocks that the disk has and that the successor will not continue from.
-    pub branches: Vec<Branch>,
-    pub rewinds: Rewinds,
-    /// The ledgers in which the backup is on such a branch too, so that its copy cannot be used.
-    pub unusable: BTreeSet<LedgerId>,
-}
-
-/// Compares the ledgers that only our organisation sequences, and adds the results to the plan. With
-/// `takes_backups_state`, the backup decides which private topics the organisation has.
+/// Compares the ledgers that only our organisation sequences. With `with_backups_topics`, the backup decides which
+/// private topics the organisation has. Also returns every branch that the comparison names, ready to be written.
 pub(super) async fn compare(
     copy: &NodeCopy,
     backup: Option<&Source>,
-    takes_backups_state: bool,
-    plan: &mut Plan,
-) -> Result<Comparison, Failure> {
+    with_backups_topics: bool,
+) -> Result<(Comparison, Vec<Branch>), Failure> {
     let node = &copy.node;
     let system = copy.node.global().system();
     let mut replicas = node.replicas();
@@ -50,46 +34,45 @@ pub(super) async fn compare(
 
     debug_assert_eq!(copies.len(), replicas.len(), "every ledger must be compared with its copies");
     let mut comparison = Comparison::default();
-    comparison
-        .rewinds
-        .extend(incomplete(node).iter().map(|replica| (replica.ledger, replica.reader.executed_height())));
-    for (replica, theirs) in replicas.iter().zip(copies) {
-        let ledger = replica.ledger;
-        let name = describe(&system, replica.ledger);
-        let from_backup = parting_from_backup(replica, backup).await?;
-        let shared = theirs.iter().filter_map(|theirs| theirs.diverges_after).chain(from_backup).min();
-        let backed_up =
-            backup.and_then(|backup| Some(backup.index.ledgers.get(&ledger)?.chain.as_ref()?.height())).unwrap_or(0);
-        if let Some(shared) = shared {
-            let branches = with_dependants(node, Branch::after(node, &replica.reader, shared)?)?;
-            comparison.rewinds.extend(branches.iter().map(|branch| (branch.reader.ledger(), branch.shared)));
-            comparison.branches.extend(branches);
-            comparison.unusable.extend((from_backup != Some(shared) && backed_up > shared).then_some(ledger));
-        }
-        let ours = shared.unwrap_or(replica.reader.executed_height());
-        let (longest, keeper) = match theirs.iter().map(|theirs| theirs.last.height).max() {
-            Some(height) if height >= backed_up || comparison.unusable.contains(&ledger) => (height, "other nodes"),
-            _ => (backed_up, "the backup"),
+    let mut branches = Vec::new();
+    let mut note = |branch: Branch| {
+        let ledger = facts::Ledger { id: branch.reader.ledger(), name: describe(&system, branch.reader.ledger()) };
+        let noted = facts::Branch {
+            ledger,
+            shared: branch.shared,
+            offsets: branch.offsets.clone(),
+            summary: branch.to_string(),
         };
-        plan.steps.extend(
-            (longest > ours)
-                .then(|| format!("{name}: gets {} back from {keeper}.", count(longest - ours, "later block"))),
-        );
+        branches.push(branch);
+        noted
+    };
+    for (replica, theirs) in replicas.iter().zip(copies) {
+        let backup_parts_after = parting_from_backup(replica, backup).await?;
+        let shared = theirs.iter().filter_map(|theirs| theirs.diverges_after).chain(backup_parts_after).min();
+        let contradicted = match shared {
+            Some(shared) => with_dependants(node, Branch::after(node, &replica.reader, shared)?)?,
+            None => Vec::new(),
+        };
+        let backed_up = backup.and_then(|backup| backup.index.ledgers.get(&replica.ledger)?.chain.as_ref());
+        comparison.ledgers.push(Copies {
+            ledger: copy.named(replica.ledger),
+            height_on_disk: replica.reader.executed_height(),
+            height_at_peers: theirs.iter().map(|theirs| theirs.last.height).max(),
+            height_in_backup: backed_up.map_or(0, |chain| chain.height()),
+            backup_parts_after,
+            contradicted: contradicted.into_iter().map(&mut note).collect(),
+        });
     }
-    if let Some(backup) = backup.filter(|_| takes_backups_state) {
+    if let Some(backup) = backup.filter(|_| with_backups_topics) {
         node.organisation().install(&backup.state.organisation)?;
         let after = node.global().system_on_ledger().with_home(&node.organisation().home());
         for replica in replicas.iter().filter(|replica| system.is_at_home(replica.ledger.topic)) {
             if after.membership(replica.ledger).is_none() && !after.is_deleted(replica.ledger.topic) {
-                comparison.branches.push(Branch::after(node, &replica.reader, 0)?);
-                plan.lost.push(format!(
-                    "{}: the backup does not know its topic. Create that again.",
-                    describe(&system, replica.ledger)
-                ));
+                comparison.unknown_to_backup.push(note(Branch::after(node, &replica.reader, 0)?));
             }
         }
     }
-    Ok(comparison)
+    Ok((comparison, branches))
 }
 
 /// The last block that the disk shares with the backup, if the two contradict each other.

@@ -1,4 +1,4 @@
-//! Starts a copy of a node's ledgers without links, and asks its peers and its backup whether the node is outdated.
+//! Starts a copy of a node's ledgers without links, and asks its peers and its backup about the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -10,18 +10,16 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
-use waybill_consensus::node::{
-    Node, NodeError, NodeParts, REWINDS_FILE, Rewinds, Seeding, ShownBy, Superseded, Survey,
-};
+use waybill_consensus::node::{Node, NodeError, NodeParts, REWINDS_FILE, Rewinds, Seeding, Survey};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::Identity;
 use waybill_node::backup::{Index, RestoreCatchUp, RestoreState, describe};
 use waybill_storage::files;
 use waybill_storage::journal::OpenError;
-use waybill_types::takeover::GAP;
 use waybill_types::{Height, LedgerId, NodeId};
 
-use super::{Case, Plan};
+use super::Case;
+use super::facts::{Answer, Examination, Examined, Ledger, LostBlocks, Peer};
 use crate::Failure;
 use crate::source::Source;
 
@@ -35,15 +33,6 @@ const PEERS_AWAITED: Duration = Duration::from_secs(8);
 const ENTRIES_OF_A_START: u64 = 2;
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-/// The result of examining a node.
-pub(super) struct Examination {
-    /// The running copy of the node, or `None` if its journal is unusable.
-    pub copy: Option<NodeCopy>,
-    pub needs_successor: bool,
-    /// Whether the backup has a later state of the organisation than the disk.
-    pub backup_is_newer: bool,
-}
-
 /// A copy of the node that runs on a copy of its ledgers.
 pub(super) struct NodeCopy {
     pub node: Node,
@@ -51,76 +40,63 @@ pub(super) struct NodeCopy {
     pub survey: Survey,
     /// The peers that have answered.
     pub answered: BTreeSet<NodeId>,
-    /// The ledgers whose lost blocks the backup has supplied.
-    pub completed: BTreeSet<LedgerId>,
     settled: Settled,
 }
 
 /// The heights of the ledgers that the copy sequences alone, at the moment when it had executed everything on the disk.
 type Settled = BTreeMap<LedgerId, Height>;
 
-impl Examination {
-    pub async fn begin(case: Case<'_>, backup: Option<&Source>, plan: &mut Plan) -> Result<Self, Failure> {
-        let data = &case.directory.process().data_dir;
-        copy_ledgers(data, &case.scratch())?;
-        let mut has_lost_votes = false;
-        let (mut node, mut settled) = match start(case).await? {
-            Ok(started) => started,
-            Err(error) => {
-                let reason = error.to_string().replace(&*case.scratch().to_string_lossy(), &data.to_string_lossy());
-                plan.found.push(format!("This node has lost a part of its journal: {reason}."));
-                has_lost_votes = true;
-                drop_damaged_journal(case, &error).await?;
-                match start(case).await? {
-                    Ok(started) => started,
-                    Err(_) => return Ok(Examination { copy: None, needs_successor: true, backup_is_newer: true }),
-                }
-            }
-        };
-        let mut completed: BTreeSet<_> = incomplete(&node).iter().map(|replica| replica.ledger).collect();
-        if let Some(backup) = backup.filter(|_| !completed.is_empty()) {
-            node.shutdown().await;
-            drop(node);
-            backup.seed(&case.scratch(), |ledger| completed.contains(&ledger)).await?;
-            (node, settled) = start(case).await??;
+/// Examines a node, and changes only the copy. Also returns that copy, if it runs.
+pub(super) async fn examine(
+    case: Case<'_>,
+    backup: Option<&Source>,
+) -> Result<(Examination, Option<NodeCopy>), Failure> {
+    let data = &case.directory.process().data_dir;
+    copy_ledgers(data, &case.scratch())?;
+    let mut journal_damage = None;
+    let (mut node, mut settled) = match start(case).await? {
+        Ok(started) => started,
+        Err(error) => {
+            let reason = error.to_string().replace(&*case.scratch().to_string_lossy(), &data.to_string_lossy());
+            drop_damaged_journal(case, &error).await?;
+            let Ok(started) = start(case).await? else { return Ok((Examination::JournalLost(reason), None)) };
+            journal_damage = Some(reason);
+            started
         }
-        incomplete(&node).iter().for_each(|replica| _ = completed.remove(&replica.ledger));
-
-        let prepared = case.directory.load()?;
-        let port = case.directory.port(prepared.ports).await?;
-        let identity = Arc::new(prepared.identity);
-        let survey = Survey::start(&node, identity.clone(), port)?;
-        let mut copy = NodeCopy { node, identity, survey, answered: BTreeSet::new(), completed, settled };
-        let mut shown_reset_by = copy.ask_peers(plan).await;
-        let statement = backup.and_then(|backup| backup.index.statement.as_ref());
-        let backup_is_newer = statement.is_some_and(|statement| copy.node.history().is_of_another_instance(statement));
-        shown_reset_by.extend(backup_is_newer.then(|| ShownBy::Backup.to_string()));
-        if let Some(Superseded::Reset(shown_by)) = Superseded::noted_in(data) {
-            if shown_by == ShownBy::Backup && !backup_is_newer && !case.asked.ignores_backup {
-                copy.close().await;
-                return Err("this node was reset, and the backup that has refused it has what it lacks: name that with --backup, or give it up with --no-backup".into());
-            }
-            shown_reset_by.push(shown_by.to_string());
-        }
-        shown_reset_by.extend(case.asked.was_reset.then(|| "its operator".to_owned()));
-        if shown_reset_by.is_empty() {
-            shown_reset_by.extend(copy.keeper_of_forgotten_blocks().await);
-        }
-        if let Some(source) = shown_reset_by.first() {
-            plan.found.insert(
-                0,
-                format!("This node was reset to an older copy of its disk: {source} knows of a history that it lacks."),
-            );
-        }
-        let has_lost_blocks = copy.report_lost_blocks(case.asked.restore.gap.unwrap_or(GAP), plan).await?;
-        let needs_successor = has_lost_votes || has_lost_blocks || !shown_reset_by.is_empty();
-        let is_beyond_backup = backup.map_or(Ok(false), |backup| copy.is_beyond(&backup.index, data))?;
-        let backup_is_newer = backup_is_newer || has_lost_votes && !is_beyond_backup;
-        Ok(Examination { copy: Some(copy), needs_successor, backup_is_newer })
+    };
+    let mut completed: BTreeSet<_> = incomplete(&node).iter().map(|replica| replica.ledger).collect();
+    if let Some(backup) = backup.filter(|_| !completed.is_empty()) {
+        node.shutdown().await;
+        drop(node);
+        backup.seed(&case.scratch(), |ledger| completed.contains(&ledger)).await?;
+        (node, settled) = start(case).await??;
     }
+    incomplete(&node).iter().for_each(|replica| _ = completed.remove(&replica.ledger));
+
+    let prepared = case.directory.load()?;
+    let port = case.directory.port(prepared.ports).await?;
+    let identity = Arc::new(prepared.identity);
+    let survey = Survey::start(&node, identity.clone(), port)?;
+    let mut copy = NodeCopy { node, identity, survey, answered: BTreeSet::new(), settled };
+    let peers = copy.ask_peers().await;
+    let statement = backup.and_then(|backup| backup.index.statement.as_ref());
+    let examined = Examined {
+        journal_damage,
+        peers,
+        keeper_of_forgotten_blocks: copy.keeper_of_forgotten_blocks().await,
+        backup_shows_reset: statement.is_some_and(|statement| copy.node.history().is_of_another_instance(statement)),
+        is_beyond_backup: backup.map_or(Ok(false), |backup| copy.is_beyond(&backup.index, data))?,
+        completed_by_backup: completed.into_iter().map(|ledger| copy.named(ledger)).collect(),
+        incomplete: copy.lost_blocks().await?,
+    };
+    Ok((Examination::Started(examined), Some(copy)))
 }
 
 impl NodeCopy {
+    pub fn named(&self, id: LedgerId) -> Ledger {
+        Ledger { id, name: describe(&self.node.global().system(), id) }
+    }
+
     /// Whether what is left of the journal has a later state of the organisation than a backup.
     fn is_beyond(&self, backup: &Index, data: &Path) -> io::Result<bool> {
         let entries = self.node.organisation_entries().saturating_sub(ENTRIES_OF_A_START);
@@ -134,9 +110,8 @@ impl NodeCopy {
         Ok(entries > 0 && has_inheritance && RestoreCatchUp::load(data)?.has_inherited(backup.time_ms))
     }
 
-    /// Asks every peer for its statement of this node's history. Returns the names of the peers whose statement is from
-    /// another instance of the node.
-    async fn ask_peers(&mut self, plan: &mut Plan) -> Vec<String> {
+    /// Asks every peer for its statement of this node's history.
+    async fn ask_peers(&mut self) -> Vec<(Peer, Answer)> {
         let mut peers = self.node.linked();
         peers.retain(|peer| peer.node != self.node.id());
         let ask = async |peer| loop {
@@ -146,26 +121,22 @@ impl NodeCopy {
             }
         };
         let answers = join_all(peers.iter().map(|peer| timeout(PEERS_AWAITED, ask(peer.node)))).await;
-        let mut shown_reset_by = Vec::new();
-        let mut silent = Vec::new();
+        let mut asked = Vec::new();
         for (peer, answer) in peers.iter().zip(answers) {
-            let name = format!("node {} of {}", peer.node, peer.org);
             self.answered.extend(answer.is_ok().then_some(peer.node));
-            match answer {
-                Ok(Some(statement)) if self.node.history().is_of_another_instance(&statement) => {
-                    shown_reset_by.push(name)
-                }
-                Ok(_) => {}
-                Err(_) => silent.push(name),
-            }
+            let answer = match answer {
+                Ok(Some(statement)) if self.node.history().is_of_another_instance(&statement) => Answer::ShowsReset,
+                Ok(_) => Answer::Agrees,
+                Err(_) => Answer::Silent,
+            };
+            asked.push((Peer { node: peer.node, org: peer.org.clone() }, answer));
         }
-        plan.found.extend((!silent.is_empty()).then(|| format!("No answer from {}.", silent.join(", "))));
-        shown_reset_by
+        asked
     }
 
     /// Returns a peer that has blocks which this node certified alone but no longer knows. This also reveals a reset
     /// through a peer that keeps no statements.
-    async fn keeper_of_forgotten_blocks(&self) -> Option<String> {
+    async fn keeper_of_forgotten_blocks(&self) -> Option<Peer> {
         for replica in self.node.replicas().iter().filter(|replica| replica.lost_blocks().is_none()) {
             if !matches!(&replica.reader.membership().members[..], [only] if only.node == self.node.id()) {
                 continue;
@@ -174,58 +145,39 @@ impl NodeCopy {
             let copies = join_all(peers.iter().map(|peer| self.survey.copy_at(*peer, replica))).await;
             for (peer, copy) in peers.iter().zip(copies) {
                 if copy.is_some_and(|copy| copy.is_longer || copy.diverges_after.is_some()) {
-                    return Some(format!("node {peer} of {}", self.node.roster().owner(*peer)?));
+                    return Some(Peer { node: *peer, org: self.node.roster().owner(*peer)?.clone() });
                 }
             }
         }
         None
     }
 
-    /// Adds the ledgers with lost blocks to the plan. Returns true if one of them can only continue through a takeover.
-    async fn report_lost_blocks(&self, gap: u32, plan: &mut Plan) -> Result<bool, Failure> {
-        let mut needs_takeover = false;
+    /// Lists the blocks that the archive has lost, with how far peers have their ledgers.
+    async fn lost_blocks(&self) -> Result<Vec<LostBlocks>, Failure> {
+        let mut lost = Vec::new();
         for replica in incomplete(&self.node) {
-            let Some((first, last)) = replica.lost_blocks().map(|heights| heights.into_inner()) else { continue };
-            let name = describe(&self.node.global().system(), replica.ledger);
-            let mut elsewhere = 0;
+            let Some(heights) = replica.lost_blocks() else { continue };
+            let mut height_at_peers = 0;
             for peer in self.keepers_of(&replica) {
-                elsewhere =
-                    elsewhere.max(self.survey.copy_at(peer, &replica).await.map_or(0, |theirs| theirs.last.height));
+                let theirs = self.survey.copy_at(peer, &replica).await;
+                height_at_peers = height_at_peers.max(theirs.map_or(0, |theirs| theirs.last.height));
             }
-            plan.found.push(format!("{name}: blocks {first} to {last} are missing from the archive."));
-            if elsewhere >= last {
-                plan.found.push(format!("{name}: a partner has them, and the node fetches them when it runs."));
-            } else if first == 1 && elsewhere == 0 {
-                plan.lost.push(format!(
-                    "{name}: no copy is in reach. Name a backup with --backup, or delete the topic and create it again."
-                ));
-            } else if self.node.known_end(replica.ledger)? > replica.reader.log_end_offset() + i64::from(gap) {
-                return Err(format!(
-                    "{name} has lost blocks with more than {gap} offsets, so a takeover would use some twice: \
-                     name a backup with --backup, leave out --gap, or delete the topic"
-                )
-                .into());
-            } else {
-                plan.lost.push(format!(
-                    "{name}: the records from offset {} on that no partner has.",
-                    replica.reader.log_end_offset()
-                ));
-                needs_takeover = true;
-            }
+            lost.push(LostBlocks {
+                ledger: self.named(replica.ledger),
+                heights,
+                height_at_peers,
+                kept_height: replica.reader.executed_height(),
+                kept_end: replica.reader.log_end_offset(),
+                known_end: self.node.known_end(replica.ledger)?,
+            });
         }
-        Ok(needs_takeover)
+        Ok(lost)
     }
 
     /// Returns the peers that have answered and may have a copy of a ledger. No node outside the organisation is asked
     /// about a private topic.
     pub fn keepers_of(&self, replica: &ReplicaHandle) -> Vec<NodeId> {
         self.answered.iter().copied().filter(|peer| replica.concerns(*peer)).collect()
-    }
-
-    /// The organisation's other nodes.
-    pub fn siblings(&self) -> BTreeSet<NodeId> {
-        let node = &self.node;
-        node.roster().nodes_of(node.org()).iter().map(|other| other.id).filter(|other| *other != node.id()).collect()
     }
 
     /// Shuts the copy down, which frees its port and its directory. Returns the rewinds that undo the blocks which the
@@ -245,7 +197,7 @@ impl NodeCopy {
 }
 
 /// Returns the ledgers that the node sequences alone, and of which it has lost blocks.
-pub(super) fn incomplete(node: &Node) -> Vec<ReplicaHandle> {
+fn incomplete(node: &Node) -> Vec<ReplicaHandle> {
     let is_ours =
         |replica: &ReplicaHandle| matches!(&replica.membership().members[..], [only] if only.org == *node.org());
     node.replicas().into_iter().filter(|replica| replica.lost_blocks().is_some() && is_ours(replica)).collect()

@@ -8,129 +8,74 @@ use tokio::time::Instant;
 use waybill_consensus::node::Node;
 use waybill_ledger::genesis::Agreement;
 use waybill_node::backup::describe;
+use waybill_setup::credentials::Root;
+use waybill_setup::credentials::renewal::Current;
 use waybill_tasks::Tasks;
 use waybill_types::calendar::utc;
-use waybill_types::takeover::GAP;
-use waybill_types::{Membership, NodeId, Takeover};
+use waybill_types::plural::count;
+use waybill_types::{LedgerId, NodeId, Takeover};
 
+use super::Case;
 use super::examination::NodeCopy;
-use super::{Case, Plan};
+use super::facts::Ledger;
 use crate::later_nodes::LaterNodes;
 use crate::rejoin::client::{RejoinClient, SystemCopy};
 use crate::running::RestoringNode;
 use crate::source::Source;
 use crate::{Failure, payloads};
-use waybill_setup::credentials::Root;
-use waybill_types::plural::{agreeing, count};
 
 /// The network as it is known to a node that takes over from lost nodes.
-struct Survivor {
+pub(super) struct Survivor {
     agreement: Agreement,
     system: SystemCopy,
     /// The organisation's other nodes that stay in the network.
     kept: BTreeSet<NodeId>,
 }
 
-pub(super) async fn mend(
-    case: Case<'_>,
-    copy: NodeCopy,
-    backup: Option<&Source>,
-    mut plan: Plan,
-) -> Result<(), Failure> {
-    let Case { asked, directory, say } = case;
-    let node = &copy.node;
-    let completed = copy.completed.clone();
-    for name in completed.iter().map(|ledger| describe(&node.global().system(), *ledger)) {
-        plan.found.push(format!("{name}: blocks are missing from the archive."));
-        plan.steps.push(format!("{name}: takes them from the backup."));
-    }
-    let survivor = plan_takeovers(case, &copy, &mut plan)?;
-    let sets_time_back = plan_time_steps(node, &mut plan);
-    let is_confirmed = match backup.filter(|_| directory.load().is_ok_and(|prepared| prepared.has_connector)) {
-        Some(backup) => {
-            payloads::with_stores(directory, node, &copy.identity, async |importer| {
-                let missing = payloads::import(backup, node, importer, false).await?.added;
-                plan.found.extend((missing > 0).then(|| {
-                    format!(
-                        "{} that the backup has {} missing from the stores, or damaged.",
-                        count(missing, "batch"),
-                        agreeing(missing, "is", "are")
-                    )
-                }));
-                plan.steps.extend((missing > 0).then(|| "Takes those batches from the backup.".to_owned()));
-                let is_confirmed = asked.present(&plan, say);
-                if is_confirmed && missing > 0 {
-                    payloads::import(backup, node, importer, true).await?;
-                }
-                Ok(is_confirmed)
-            })
-            .await?
-        }
-        None => asked.present(&plan, say),
-    };
-    copy.close().await;
-    if !is_confirmed {
-        return Ok(());
+impl Survivor {
+    pub fn of(case: Case<'_>, node: &Node, kept: BTreeSet<NodeId>) -> Result<Self, Failure> {
+        let mut agreement = case.directory.load()?.agreement;
+        agreement.catch_up(&node.global().network_changes()?)?;
+        let replicas = Arc::unwrap_or_clone(node.system_replicas());
+        Ok(Survivor { agreement, system: SystemCopy { replicas, ..SystemCopy::of(node.global()) }, kept })
     }
 
-    if let Some(backup) = backup.filter(|_| !completed.is_empty()) {
-        // Start the node once, which salvages the archive if no earlier start has done so.
-        Node::start_alone(directory.parts_alone()?).await?.shutdown().await;
-        backup.seed(&directory.process().data_dir, |ledger| completed.contains(&ledger)).await?;
-    }
-    if sets_time_back {
-        set_time_back(case).await?;
-    }
-    if let Some(survivor) = survivor {
+    /// Dismisses the nodes that are not kept, and takes over the ledgers that have no quorum then.
+    pub async fn take_over(self, case: Case<'_>) -> Result<(), Failure> {
         let tasks = Tasks::default();
-        let taken = Box::pin(take_over(case, survivor, &tasks)).await;
+        let taken = Box::pin(take_over(case, self, &tasks)).await;
         tasks.shutdown().await;
-        taken?;
+        taken
     }
-    say(format!("Done. Start the node with:\n  {}", directory.command()));
+}
+
+pub(super) fn renew_certificate(case: Case<'_>) -> Result<(), Failure> {
+    let config = case.directory.process();
+    let agreement = config.own_agreement()?;
+    let current = Current::find(&config.keys, agreement.roster())?;
+    current.renew(&Root::load(&case.asked.restore.root)?)?;
+    (case.say)(format!("The node's certificate, which was valid until {}, is renewed.", utc(current.expiry_s * 1000)));
     Ok(())
 }
 
-fn plan_takeovers(case: Case<'_>, copy: &NodeCopy, plan: &mut Plan) -> Result<Option<Survivor>, Failure> {
-    let node = &copy.node;
-    let restore = &case.asked.restore;
-    let mut kept = copy.siblings();
-    let roster = node.roster();
-    if restore.dismisses_all
-        && let Some(running) = kept.intersection(&copy.answered).next()
-    {
-        return Err(format!(
-            "our node {running} still runs: leave out --dismiss-all, and dismiss a lost node with `waybill remove`"
-        )
-        .into());
-    }
-    let dismissed = if restore.dismisses_all { std::mem::take(&mut kept) } else { BTreeSet::new() };
-    if !kept.is_empty() && kept.is_disjoint(&copy.answered) {
-        plan.found.push("If all our other nodes are lost for good, add --dismiss-all.".into());
-    }
-    plan.steps.extend(dismissed.iter().map(|node| format!("Dismisses node {node}, which must never start again.")));
-    let is_quorumless = |replicas: &Membership| {
-        replicas.is_only_of(node.org())
-            && !replicas.has_quorum(|member| roster.member(member.node).is_some() && !dismissed.contains(&member.node))
-    };
-    let quorumless = node.replicas().iter().filter(|replica| is_quorumless(&replica.reader.membership())).count();
-    if quorumless == 0 && dismissed.is_empty() {
-        return Ok(None);
-    }
-    plan.found.push(format!(
-        "{} {}.",
-        count(quorumless, "ledger"),
-        agreeing(quorumless, "has lost the nodes that sequenced it", "have lost the nodes that sequenced them")
-    ));
-    plan.steps.push(format!("Takes them over. Their offsets jump by {}.", restore.gap.unwrap_or(GAP)));
-    plan.lost.push("Writes that only the lost nodes had.".into());
-    // A node that goes on with its own disk knows of all the nodes that the root has admitted.
-    LaterNodes::default().check_gap(restore.gap, Some(node.global().system().rules()), case.say)?;
+/// Imports the batches that the stores lack, or only counts them unless `writes` is set.
+pub(super) async fn take_batches(
+    case: Case<'_>,
+    copy: &NodeCopy,
+    backup: &Source,
+    writes: bool,
+) -> Result<u64, Failure> {
+    payloads::with_stores(case.directory, &copy.node, &copy.identity, async |importer| {
+        Ok(payloads::import(backup, &copy.node, importer, writes).await?.added)
+    })
+    .await
+}
 
-    let mut agreement = case.directory.load()?.agreement;
-    agreement.catch_up(&node.global().network_changes()?)?;
-    let system = SystemCopy { replicas: Arc::unwrap_or_clone(node.system_replicas()), ..SystemCopy::of(node.global()) };
-    Ok(Some(Survivor { agreement, system, kept }))
+pub(super) async fn take_blocks(case: Case<'_>, backup: &Source, ledgers: &[Ledger]) -> Result<(), Failure> {
+    // Start the node once, which salvages the archive if no earlier start has done so.
+    Node::start_alone(case.directory.parts_alone()?).await?.shutdown().await;
+    backup.seed(&case.directory.process().data_dir, |id| is_among(ledgers, id)).await?;
+    Ok(())
 }
 
 async fn take_over(Case { asked, directory, say }: Case<'_>, survivor: Survivor, tasks: &Tasks) -> Result<(), Failure> {
@@ -166,36 +111,17 @@ async fn take_over(Case { asked, directory, say }: Case<'_>, survivor: Survivor,
     taken
 }
 
-/// Adds to the plan the ledgers whose time has run ahead. Returns true if the time of any of them can be set back.
-fn plan_time_steps(node: &Node, plan: &mut Plan) -> bool {
-    let before = plan.steps.len();
-    for (ledger, step) in node.plan_time_steps() {
-        let name = describe(&node.global().system(), ledger);
-        match step {
-            Ok(step) => {
-                plan.found.push(format!("{name}: its time has run ahead to {}.", utc(step.last.time_ms)));
-                plan.steps.push(format!(
-                    "{name}: sets its time back to this machine's, {}. Receipts will say so.",
-                    utc(node.clock().now_ms())
-                ));
-            }
-            Err(obstacle) => {
-                plan.found.push(format!("{name}: its time is ahead of this machine's, and stays: {obstacle}."))
-            }
-        }
-    }
-    plan.steps.len() > before
-}
-
-/// Sets back the time of the ledgers where it has run ahead. The node runs without links, so no block can come between
+/// Sets back the time of ledgers that have run ahead. The node runs without links, so no block can come between
 /// planning a step and the root's signature on it.
-async fn set_time_back(case: Case<'_>) -> Result<(), Failure> {
+pub(super) async fn set_time_back(case: Case<'_>, ledgers: &[Ledger]) -> Result<(), Failure> {
     debug_assert!(case.asked.is_confirmed, "setting a ledger's time back needs the operator's confirmation");
     let root = Root::load(&case.asked.restore.root)?;
     let node = Node::start_alone(case.directory.parts_alone()?).await?;
     let stepped = async {
         node.settle().await?;
-        for step in node.plan_time_steps().into_iter().filter_map(|(_, step)| step.ok()) {
+        for (ledger, step) in node.plan_time_steps().into_iter().filter(|(id, _)| is_among(ledgers, *id)) {
+            let name = describe(&node.global().system(), ledger);
+            let step = step.map_err(|obstacle| format!("{name}: its time cannot be set back: {obstacle}"))?;
             node.take_over(Takeover { signature: root.sign(&step.signed().0), ..step }).await?;
         }
         Ok(node.settle().await.map(drop)?)
@@ -203,4 +129,8 @@ async fn set_time_back(case: Case<'_>) -> Result<(), Failure> {
     let stepped = stepped.await;
     node.shutdown().await;
     stepped
+}
+
+fn is_among(ledgers: &[Ledger], id: LedgerId) -> bool {
+    ledgers.iter().any(|ledger| ledger.id == id)
 }

@@ -1,41 +1,61 @@
-//! Implements `waybill recover`, which examines and repairs a node that is not running.
+//! Implements `waybill recover`, which finds out what has happened to a node, and repairs it.
 //!
 //! ```text
-//! a copy of its ledgers starts without links -> partners and the backup are compared with it -> the plan is printed
-//!     -> it was reset, or has lost votes or blocks for good: a successor takes its place, and inherits its disk
-//!     -> otherwise: it is mended as it is
+//! facts -> decide -> it needs more: gather those, and decide again
+//!                 -> a refusal: print it
+//!                 -> a plan: rehearse it on a copy, print it, and with --yes carry out its steps
 //! ```
+//!
+//! Only [`decide`] chooses what is done. Gathering and rehearsing change nothing but a copy of the node's ledgers, and
+//! any error in them ends the command. The steps for a running node are sent by the command itself.
 //!
 //! | module | job |
 //! |---|---|
-//! | `examination` | starts the copy, and asks peers and the backup whether the node is outdated |
+//! | `facts`, `plan` | the decision's input and output |
+//! | `decision` | the rules |
+//! | `wording` | the words for findings, steps, losses and refusals |
+//! | `gathering` | answers the decision's enquiries about a directory |
+//! | `examination` | starts the copy, and asks peers and the backup about the node |
 //! | `comparison` | finds the blocks that they have beyond the copy, and where they contradict it |
+//! | `steps` | rehearses and carries out the steps for a directory |
 //! | `succession` | puts a successor in the node's directory |
 //! | `mending` | makes the repairs that need no successor |
+//!
+//! # Adding a rule
+//! 1. Add a field to `facts`, and fill it where its struct is made. A fact that is costly, or that cannot always be
+//!    had, gets an `Enquiry` of its own.
+//! 2. Add a finding, step, loss or refusal to `plan`. The compiler then asks for its words, and for a step's work.
+//! 3. Write the rule in `decision`, and a row in the table of its tests.
 
 mod comparison;
+mod decision;
 mod examination;
+mod facts;
+mod gathering;
 mod mending;
+mod plan;
+mod steps;
 mod succession;
+mod wording;
 
 use std::cell::RefCell;
 use std::path::PathBuf;
 
-use waybill_consensus::node::Superseded;
 use waybill_ledger::genesis::Agreement;
-use waybill_node::backup::{LastBackup, RestoreState};
 use waybill_node::data_dir;
+use waybill_setup::config::ProcessConfig;
+use waybill_setup::credentials::Root;
 use waybill_storage::files;
-use waybill_types::calendar::utc;
 
 use super::directory::Directory;
 use super::source::Source;
 use super::{BackupFiles, Failure, Restore, Say};
-use examination::Examination;
+pub use decision::{Decision, decide};
+pub use facts::{Enquiry, Facts, Options, Problem, Status, Subject};
+use gathering::Workbench;
+pub use plan::{Plan, Refusal, Request, Step};
 use succession::Handover;
-use waybill_setup::config::ProcessConfig;
-use waybill_setup::credentials::renewal::Current;
-use waybill_setup::credentials::{NodeKeys, Root, renewal};
+pub use wording::PlanText;
 
 /// What the operator has asked for.
 pub struct Recover {
@@ -50,40 +70,7 @@ pub struct Recover {
     /// Whether to carry out the plan.
     pub is_confirmed: bool,
     /// All plans that have been presented so far, merged, for `--json`.
-    pub presented: RefCell<Option<Plan>>,
-}
-
-/// What the operator reads before anything is done.
-#[derive(Default)]
-pub struct Plan {
-    /// What happened.
-    pub found: Vec<String>,
-    /// What the command does.
-    pub steps: Vec<String>,
-    /// What is lost if the steps are taken.
-    pub lost: Vec<String>,
-}
-
-impl Plan {
-    /// Prints the plan. Returns true if it has steps and the operator has confirmed them.
-    pub fn present(&self, is_confirmed: bool, say: Say<'_>) -> bool {
-        let section = |title: &str, lines: &[String], otherwise: &str| {
-            say(format!("{title}\n  {}", if lines.is_empty() { otherwise.to_owned() } else { lines.join("\n  ") }));
-        };
-        section("What happened", &self.found, "Nothing is wrong with this node.");
-        section("What --yes does", &self.steps, "Nothing.");
-        if !self.steps.is_empty() || !self.lost.is_empty() {
-            section("What is lost", &self.lost, "Nothing.");
-        }
-        if !self.steps.is_empty() {
-            say(if is_confirmed {
-                String::new()
-            } else {
-                "Nothing was changed. To go on, run this again with --yes.".into()
-            });
-        }
-        is_confirmed && !self.steps.is_empty()
-    }
+    pub presented: RefCell<Option<PlanText>>,
 }
 
 /// The node that is being recovered, with the operator's options.
@@ -100,116 +87,82 @@ impl Recover {
         Ok(Directory::existing(dir)?.map(|directory| directory.process().clone()))
     }
 
-    /// Prints the plan, and carries it out if that is confirmed.
+    /// Prints the plan for a directory in which no node runs, and carries it out if that is confirmed.
     pub async fn run(&self, say: Say<'_>) -> Result<(), Failure> {
-        let Some(directory) = Directory::existing(self.restore.dir.path())? else {
-            return self.restore_backup(say).await;
-        };
-        let case = Case { asked: self, directory: &directory, say };
-        let config = directory.process();
-        let _reserved = data_dir::reserve(&config.data_dir)?;
-        data_dir::check_unused(&config.data_dir)?;
-        if let Some(handover) = Handover::unfinished(case)? {
-            let plan = Plan {
-                found: vec!["An earlier `waybill recover --yes` has not finished.".into()],
-                steps: vec!["Continues it.".into()],
-                lost: handover.lost.clone(),
-            };
-            return if self.present(&plan, say) { handover.carry_out(case).await } else { Ok(()) };
+        let directory = Directory::existing(self.restore.dir.path())?;
+        let mut _reserved = None;
+        if let Some(config) = directory.as_ref().map(Directory::process) {
+            _reserved = data_dir::reserve(&config.data_dir)?;
+            data_dir::check_unused(&config.data_dir)?;
         }
-        if NodeKeys::owner(&config.keys).is_err()
-            || RestoreState::load(&config.data_dir)?.is_some_and(|state| !state.is_finished)
-        {
-            return self.restore_backup(say).await;
+        let mut earlier_steps = None;
+        loop {
+            let mut bench = Workbench::new(self, directory.as_ref(), say);
+            let taken = Box::pin(self.run_plan(&mut bench, earlier_steps.as_deref())).await;
+            let cleared = bench.clear().await;
+            let steps = taken?;
+            cleared?;
+            if steps.last() != Some(&Step::ExamineAgain) {
+                return Ok(());
+            }
+            earlier_steps = Some(steps);
         }
-        if let Some(found) = nothing_to_recover(config) {
-            self.present(&Plan { found: vec![found.into()], ..Plan::default() }, say);
-            return Ok(());
-        }
-        if !self.renew_certificate(config, say)? {
-            return Ok(());
-        }
-        let recovered = Box::pin(case.recover()).await;
-        if Handover::unfinished(case)?.is_none() {
-            files::remove_dir(&case.scratch())?;
-        }
-        recovered
     }
 
-    /// See [`Plan::present`].
-    fn present(&self, plan: &Plan, say: Say<'_>) -> bool {
-        let mut all = self.presented.take().unwrap_or_default();
-        all.found.extend_from_slice(&plan.found);
-        all.steps.extend_from_slice(&plan.steps);
-        all.lost.extend_from_slice(&plan.lost);
-        self.presented.replace(Some(all));
-        plan.present(self.is_confirmed, say)
-    }
-
-    async fn restore_backup(&self, say: Say<'_>) -> Result<(), Failure> {
-        let dir = self.restore.dir.path().display();
-        let backup = self
-            .backup
-            .as_deref()
-            .ok_or_else(|| format!("{dir} has no node: name its directory with --dir, or its backup with --backup"))?;
-        let plan = Plan {
-            found: vec![format!("{dir} has no node.")],
-            steps: vec![format!(
-                "Makes a successor from {backup}, dismisses the lost node, and takes over what that sequenced."
-            )],
-            lost: vec!["What only the lost node knew after its backup.".into()],
+    /// Makes one plan and prints it. Returns the steps that were carried out.
+    async fn run_plan(&self, bench: &mut Workbench<'_>, earlier_steps: Option<&[Step]>) -> Result<Vec<Step>, Failure> {
+        let say = bench.say;
+        let mut facts = Facts::new(self.options(), bench.subject()?);
+        let (plan, verdict) = loop {
+            match decide(&facts) {
+                Decision::Needs(enquiry) => Box::pin(bench.gather(enquiry, &mut facts)).await?,
+                Decision::Refusal(plan, refusal) => break (plan, Err(refusal.into())),
+                Decision::Plan(plan) if earlier_steps == Some(&plan.steps[..]) => {
+                    break (plan, Err("the steps that were taken have had no effect".into()));
+                }
+                Decision::Plan(plan) => {
+                    let rehearsed = Box::pin(bench.rehearse(&plan)).await;
+                    break (plan, rehearsed);
+                }
+            }
         };
+        if let Err(obstacle) = verdict {
+            if !plan.found.is_empty() {
+                self.present(&Plan { found: plan.found, ..Plan::default() }, say);
+            }
+            return Err(obstacle);
+        }
+        self.present(&plan, say);
         if !self.is_confirmed {
-            self.restore.check(BackupFiles::new(backup)?, say).await?;
+            return Ok(Vec::new());
         }
-        if self.present(&plan, say) { self.restore.run(BackupFiles::new(backup)?, say).await } else { Ok(()) }
+        Box::pin(bench.carry_out(&plan)).await?;
+        Ok(plan.steps)
     }
 
-    /// Renews the node's certificate if that is due and confirmed. Returns false if the certificate has expired and is
-    /// not renewed, since no peer can be asked without a valid one.
-    fn renew_certificate(&self, config: &ProcessConfig, say: Say<'_>) -> Result<bool, Failure> {
-        let agreement = config.own_agreement()?;
-        let current = Current::find(&config.keys, agreement.roster())?;
-        if !renewal::is_due(current.expiry_s) {
-            return Ok(true);
+    fn options(&self) -> Options {
+        Options {
+            backup: self.backup.clone(),
+            ignores_backup: self.ignores_backup,
+            was_reset: self.was_reset,
+            trusts_clock: false,
+            dismisses_all: self.restore.dismisses_all,
+            gap: self.restore.gap,
         }
-        let end = utc(current.expiry_s * 1000);
-        if self.is_confirmed {
-            current.renew(&Root::load(&self.restore.root)?)?;
-            say(format!("The node's certificate, which was valid until {end}, is renewed."));
-        } else {
-            say(format!(
-                "The node's certificate ends at {end}. If this machine's clock is right, --yes renews it with the root in {}.",
-                self.restore.root.display()
-            ));
-        }
-        Ok(self.is_confirmed || !current.has_expired())
     }
-}
 
-fn nothing_to_recover(config: &ProcessConfig) -> Option<&'static str> {
-    let has_left = || Some(config.own_agreement().ok()?.roster().node(NodeKeys::owner(&config.keys).ok()?.1).is_none());
-    if Superseded::noted_in(&config.data_dir) == Some(Superseded::Dismissed) || has_left() == Some(true) {
-        return Some(
-            "This node is no longer in the network. Point its clients at your other node, and wipe this disk: erasures do not reach it.",
-        );
+    fn present(&self, plan: &Plan, say: Say<'_>) {
+        let PlanText { found, steps, lost } = plan.text();
+        let mut all = self.presented.take().unwrap_or_default();
+        all.found.extend(found);
+        all.steps.extend(steps);
+        all.lost.extend(lost);
+        self.presented.replace(Some(all));
+        plan.print(self.is_confirmed, say);
     }
-    NodeKeys::are_unused(&config.keys).then_some("This node has never run: start it.")
 }
 
 impl Case<'_> {
-    async fn recover(self) -> Result<(), Failure> {
-        let last = LastBackup::open(&self.directory.process().data_dir).get().filter(|_| !self.asked.ignores_backup);
-        let address = self.asked.backup.clone().or(last.map(|last| last.destination));
-        let backup = self.open_backup(address.as_deref()).await?;
-        let mut plan = Plan::default();
-        let examination = Examination::begin(self, backup.as_ref(), &mut plan).await?;
-        match examination.copy {
-            Some(copy) if !examination.needs_successor => mending::mend(self, copy, backup.as_ref(), plan).await,
-            _ => succession::replace(self, examination, address, backup, plan).await,
-        }
-    }
-
     async fn open_backup(self, address: Option<&str>) -> Result<Option<Source>, Failure> {
         let Some(address) = address else { return Ok(None) };
         let restore = &self.asked.restore;
@@ -220,6 +173,14 @@ impl Case<'_> {
             return Err(format!("{address} is a backup of another network").into());
         }
         Ok(Some(source))
+    }
+
+    /// Removes the copy of the node's ledgers, unless an unfinished succession needs it.
+    fn remove_scratch(self) -> Result<(), Failure> {
+        if Handover::unfinished(self)?.is_none() {
+            files::remove_dir(&self.scratch())?;
+        }
+        Ok(())
     }
 
     /// Where the copy of the node's ledgers is.

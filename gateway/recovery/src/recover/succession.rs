@@ -26,14 +26,12 @@ use waybill_node::ledgers::Ledgers;
 use waybill_node::siblings::CopyRule;
 use waybill_storage::files;
 use waybill_tasks::Tasks;
-use waybill_types::takeover::GAP;
 use waybill_types::{Codec, LedgerId, NodeId, codec_struct};
 
-use super::comparison::{Comparison, compare};
-use super::examination::{Examination, NodeCopy, OF_THE_KEY};
-use super::{Case, Plan};
+use super::Case;
+use super::examination::{NodeCopy, OF_THE_KEY};
+use super::plan::{Keeper, Succession};
 use crate::Failure;
-use crate::report::SINCE_THE_COPY;
 use crate::request::Restore;
 use crate::restore::placeholder;
 use crate::source::Source;
@@ -66,47 +64,26 @@ pub(super) struct Handover {
 }
 codec_struct!(Handover { predecessor, kept, state, time_ms, backup, unusable, gap, lost, has_moved });
 
-pub(super) async fn replace(
-    case: Case<'_>,
-    examination: Examination,
-    address: Option<String>,
-    backup: Option<Source>,
-    mut plan: Plan,
-) -> Result<(), Failure> {
-    let Case { asked, directory, say } = case;
-    let Examination { copy, backup_is_newer, .. } = examination;
-    let mut handover = Handover::new(case, copy.as_ref(), backup.as_ref().filter(|_| backup_is_newer), address)?;
-    let gap = asked.restore.gap.unwrap_or(GAP);
-    plan.steps.push(format!(
-        "Replaces node {} by a successor with new keys in this directory, which keeps what this disk has.",
-        handover.predecessor
-    ));
-    plan.steps.push(format!("Takes over the partitions that the node sequenced alone. Their offsets jump by {gap}."));
-    plan.steps.extend(handover.backup.iter().map(|address| format!("Takes what this disk lacks from {address}.")));
-    plan.steps.extend(asked.restore.dismisses_all.then(|| "Dismisses the organisation's other nodes.".to_owned()));
-    if handover.kept.is_empty() {
-        plan.lost.push(format!(
-            "What only this node knew {SINCE_THE_COPY}: changes to users, ACLs and offsets, records and erasures in private topics, and \
-             batches that no partner has pulled.{}",
-            if backup.is_none() { " If you have a backup, name it with --backup: it cannot be added afterwards." } else { "" }
-        ));
-    }
+/// What the enquiries have left for a succession.
+pub(super) struct Estate {
+    pub copy: Option<NodeCopy>,
+    pub backup: Option<Source>,
+    /// The network as the successor will know it.
+    pub agreement: Agreement,
+    /// The branches that the comparison has found.
+    pub branches: Vec<Branch>,
+}
 
-    let Comparison { branches, mut rewinds, unusable } = match &copy {
-        Some(copy) => compare(copy, backup.as_ref(), backup_is_newer && handover.kept.is_empty(), &mut plan).await?,
-        None => Comparison::default(),
-    };
-    handover.unusable = unusable;
-    let is_beyond_gap = |branch: &&Branch| branch.offsets.end - branch.offsets.start > i64::from(gap);
-    if let Some(branch) = branches.iter().find(is_beyond_gap).filter(|_| gap < GAP) {
-        return Err(format!("--gap {gap} is too small for what the node took after its reset ({branch})").into());
-    }
-    let place = directory.process().data_dir.join(branches::DIR);
-    plan.lost.extend(branches.iter().map(|branch| {
-        format!("{branch}. They are not in the history that goes on, and are kept in {}.", place.display())
-    }));
+/// Makes the copy into the successor's archive, and rehearses the rest. This changes only the copy.
+pub(super) async fn prepare(case: Case<'_>, succession: &Succession, estate: Estate) -> Result<Handover, Failure> {
+    let Estate { copy, backup, agreement, mut branches } = estate;
+    let handover = Handover::new(case, succession, copy.as_ref(), backup.as_ref(), &agreement)?;
+    branches.retain(|found| {
+        succession.branches.iter().any(|it| (it.ledger.id, it.shared) == (found.reader.ledger(), found.shared))
+    });
+    let mut rewinds = succession.rewinds.clone();
     if let Some(copy) = copy {
-        if asked.is_confirmed && !branches.is_empty() {
+        if case.asked.is_confirmed && !branches.is_empty() {
             keep_branches(case, &copy, &branches).await?;
         }
         for (ledger, settled) in copy.close().await {
@@ -120,17 +97,8 @@ pub(super) async fn replace(
     rewinds.into_iter().try_for_each(|(ledger, last)| seeding.rewind(ledger, last))?;
     seeding.inherit()?;
     seeding.finish()?;
-    if let Err(obstacle) = rehearse(case, &source).await {
-        asked.present(&Plan { found: plan.found, ..Plan::default() }, say);
-        return Err(obstacle);
-    }
-    if !asked.present(&plan, say) {
-        return Ok(());
-    }
-    debug_assert!(asked.is_confirmed, "replacing a node needs the operator's confirmation");
-    handover.lost = plan.lost;
-    handover.store(case)?;
-    handover.carry_out(case).await
+    rehearse(case, &source).await?;
+    Ok(handover)
 }
 
 /// Writes branches to files beside the copy, from where they are later moved to the successor.
@@ -225,44 +193,41 @@ impl Handover {
 
     fn new(
         case: Case<'_>,
+        succession: &Succession,
         copy: Option<&NodeCopy>,
-        newer: Option<&Source>,
-        backup: Option<String>,
+        backup: Option<&Source>,
+        agreement: &Agreement,
     ) -> Result<Self, Failure> {
-        let prepared = case.directory.load()?;
-        let predecessor = prepared.identity.node;
-        let mut agreement = prepared.agreement;
-        if let Some(copy) = copy {
-            agreement.catch_up(&copy.node.global().network_changes()?)?;
-        }
-        if let Some(newer) = newer {
-            agreement.catch_up(&newer.state.changes)?;
-        }
-        let agreement = agreement.seen_by(&prepared.identity.org, &[]);
-        let others = agreement.roster().nodes_of(&prepared.identity.org).iter().map(|node| node.id);
-        let kept: BTreeSet<_> =
-            others.filter(|node| *node != predecessor && !case.asked.restore.dismisses_all).collect();
-        if let Some(silent) = kept.iter().find(|node| copy.is_some_and(|copy| !copy.answered.contains(node))) {
-            return Err(format!("this node needs a successor, and our node {silent} does not answer: start it, or add --dismiss-all if all others are lost").into());
-        }
-        let (organisation, time_ms) = match (newer, copy) {
-            (Some(newer), _) => (newer.state.organisation.clone(), newer.index.time_ms),
-            (None, Some(copy)) => (copy.node.organisation().snapshot(), last_block_ms(&copy.node)?),
-            (None, None) if !kept.is_empty() => (Default::default(), wall_ms()),
-            (None, None) => return Err("this node's journal is lost, and with it its users, groups and private topics: name a backup with --backup".into()),
+        let (organisation, time_ms) = match succession.state_from {
+            Keeper::Backup => {
+                let backup = backup.ok_or("the plan needs a backup")?;
+                (backup.state.organisation.clone(), backup.index.time_ms)
+            }
+            Keeper::Disk => {
+                let node = &copy.ok_or("the plan needs the node's journal")?.node;
+                (node.organisation().snapshot(), last_block_ms(node)?)
+            }
+            Keeper::OtherNodes => (Default::default(), wall_ms()),
         };
-        let state = State { organisation, changes: agreement.changes().to_vec(), files: BTreeMap::new() };
         Ok(Handover {
-            predecessor,
-            kept,
-            state,
+            predecessor: succession.predecessor,
+            kept: succession.kept.clone(),
+            state: State { organisation, changes: agreement.changes().to_vec(), files: BTreeMap::new() },
             time_ms: time_ms.min(wall_ms()),
-            backup,
-            unusable: BTreeSet::new(),
+            backup: succession.backup.clone(),
+            unusable: succession.unusable.clone(),
             gap: case.asked.restore.gap,
             lost: Vec::new(),
             has_moved: false,
         })
+    }
+
+    /// Stores the handover with what its plan has named as lost, and carries it out.
+    pub async fn begin(mut self, case: Case<'_>, lost: Vec<String>) -> Result<(), Failure> {
+        debug_assert!(case.asked.is_confirmed, "replacing a node needs the operator's confirmation");
+        self.lost = lost;
+        self.store(case)?;
+        self.carry_out(case).await
     }
 
     fn store(&self, case: Case<'_>) -> Result<(), Failure> {
