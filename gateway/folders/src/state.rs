@@ -48,6 +48,8 @@ pub(crate) enum Row {
     Withdrawn,
     /// How far the receipt archive has got in a ledger.
     Archived(LedgerId),
+    /// The number of the last branch point to which a sink or the receipt archive has gone back in a ledger.
+    BranchPoint(LedgerId),
 }
 codec_enum!(Row {
     1 => Secret,
@@ -63,6 +65,7 @@ codec_enum!(Row {
     11 => TemporaryDir,
     12 => Withdrawn,
     13 => Archived(ledger),
+    14 => BranchPoint(ledger),
 });
 
 impl Row {

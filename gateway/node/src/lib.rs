@@ -56,6 +56,8 @@
 //! | [`controller`] | which partitions the node has, and the workers that run for each |
 //! | [`reconcile`] | making the stores hold what the ledgers say, and nothing else |
 //! | [`backup`] | taking backups, and what a restored node must catch up on |
+//! | [`backup_ends`] | where partitions ended in a restored backup, which is where groups without offsets start |
+//! | [`branch_points`] | where ledgers have gone on with another history, and which of our cursors have gone back there |
 //! | [`branches`] | blocks that a takeover has left out: keeping them, and following the takeover |
 //! | [`siblings`] | which of the organisation's other nodes take copies |
 //! | [`health`] | whether the node is ready, its peers and their clocks, which replicas are in sync |
@@ -73,6 +75,8 @@ extern crate alloc;
 pub mod absences;
 pub mod acceptance;
 pub mod backup;
+pub mod backup_ends;
+pub mod branch_points;
 pub mod branches;
 pub mod budgets;
 mod choices;

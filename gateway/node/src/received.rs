@@ -53,10 +53,25 @@ pub(crate) async fn give_up(
         let mut all = parse_ranges(listed);
         all.retain(|range| *range.end() >= replica.reader.log_start_offset() && !lost.contains(range));
         all.extend(lost.iter().cloned());
-        let listed: Vec<_> = all.iter().map(|range| format!("{}-{}", range.start(), range.end())).collect();
-        Some(listed.join(","))
+        Some(list_ranges(&all))
     };
     choices::change(ledgers, ledger.topic, &setting(ledger), add_lost).await
+}
+
+/// Forgets what was given up from an offset on, where the ledger has gone on with other batches.
+pub(crate) async fn forget_given_up_from(ledgers: &Ledgers, ledger: LedgerId, end: Offset) -> Result<(), Refusal> {
+    if given_up(&ledgers.consensus, ledger).iter().all(|range| *range.end() < end) {
+        return Ok(());
+    }
+    let cut = |listed: Option<&str>| {
+        let earlier = parse_ranges(listed).into_iter().filter(|range| *range.start() < end);
+        Some(list_ranges(&Vec::from_iter(earlier.map(|range| *range.start()..=(end - 1).min(*range.end())))))
+    };
+    choices::change(ledgers, ledger.topic, &setting(ledger), cut).await
+}
+
+fn list_ranges(ranges: &[RangeInclusive<Offset>]) -> String {
+    Vec::from_iter(ranges.iter().map(|range| format!("{}-{}", range.start(), range.end()))).join(",")
 }
 
 fn setting(ledger: LedgerId) -> String {

@@ -45,6 +45,7 @@ impl Directory {
         files.remove(S3_KEY_FILE);
         files.remove(REMOVAL_FILE);
         files.remove(EXTRACT_FILE);
+        files.remove(waybill_node::backup_ends::FILE);
         let found = ["node.toml", "connector.toml"].into_iter().find_map(|name| files.remove_entry(name));
         let (name, text) = found.ok_or("the backup has no configuration")?;
         let file = dir.join(&name);

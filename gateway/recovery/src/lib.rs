@@ -19,6 +19,7 @@
 //! | `source` | a backup, decrypted and verified with the root |
 //! | `request`, `restore` | the options of a restore, and its steps in their order |
 //! | `later_nodes` | what changes if another node was admitted after the backup |
+//! | `groups` | where groups without offsets start once the organisation's ledger has gone back |
 //! | `running`, `report` | getting admitted and taking ledgers over; telling the operator what is lost |
 //! | `recover` | finding out what a node needs, and doing it with the other modules |
 //! | `directory` | the successor's configuration and keys |
@@ -32,6 +33,7 @@ extern crate alloc;
 
 mod backup_files;
 mod directory;
+mod groups;
 mod later_nodes;
 mod payloads;
 mod recover;

@@ -41,6 +41,6 @@ pub struct Restore {
 pub fn gap_advice(gap: u32) -> String {
     format!(
         "A gap of {gap} is safe only if no partition took {gap} or more records after its newest copy. Otherwise offsets are used twice, and \
-         consumers that had read the lost records skip new ones."
+         consumers that keep their own offsets may skip new records. Groups go back by themselves."
     )
 }

@@ -12,6 +12,7 @@
 use super::Failure;
 use super::backup_files::BackupFiles;
 use super::directory::Directory;
+use super::groups;
 use super::later_nodes::LaterNodes;
 use super::payloads::{self, Imported};
 use super::rejoin::client::{RejoinClient, SystemCopy, with_successor};
@@ -284,6 +285,9 @@ async fn finish(
         say(format!("Another restore from this backup will not know of this one: {error}"));
     }
     let state = if source.kept.is_empty() { inherit(node, source, state).await? } else { state };
+    if source.kept.is_empty() {
+        groups::start_at_backups_end(node, source, say).await?;
+    }
     running.catch_up().await;
     let obstacles = running.take_over().await;
 

@@ -14,6 +14,7 @@ use waybill_consensus::node::{Node, Obstacle};
 use waybill_consensus::replica::executed_by;
 use waybill_ledger::genesis::Agreement;
 use waybill_node::backup::RestoreCatchUp;
+use waybill_node::branch_points::BranchPoints;
 use waybill_node::health::{Monitor, Startup};
 use waybill_node::ledgers::Ledgers;
 use waybill_setup::credentials::Root;
@@ -168,11 +169,12 @@ impl RestoringNode<'_> {
     /// obstacle.
     pub async fn take_over(&self) -> Vec<(LedgerId, Obstacle)> {
         let deadline = self.deadline();
+        let points = &BranchPoints::open(&self.directory.process().data_dir);
         loop {
             let mut steps = Vec::new();
             for (ledger, step) in self.node.plan_takeovers(self.without()).await {
                 steps.push(async move {
-                    let done = async { self.node.take_over(self.sign(step?)).await };
+                    let done = async { points.take_over(self.node, self.sign(step?)).await };
                     done.await.err().map(|obstacle| (ledger, obstacle))
                 });
             }

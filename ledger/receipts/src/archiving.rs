@@ -197,6 +197,20 @@ impl Cursor {
         Cursor { next_offset: mark.next_offset, height: mark.height, has_sent: true, ..Cursor::default() }
     }
 
+    /// Goes back to the last block before a branch that the node has left. `next_offset` is the first offset after it.
+    pub fn go_back(&mut self, height: Height, next_offset: Offset) {
+        self.height = self.height.min(height);
+        self.next_offset = self.next_offset.min(next_offset);
+        self.reached = Default::default();
+        let cut = |range: DueAgainRange| {
+            (range.first < next_offset).then_some(DueAgainRange { last: range.last.min(next_offset - 1), ..range })
+        };
+        self.again = self.again.iter().copied().filter_map(cut).collect();
+        self.unwitnessed = self.unwitnessed.and_then(cut);
+        self.undecided_from = self.undecided_from.filter(|first| *first < next_offset);
+        self.unrewritten.retain(|first| *first < next_offset);
+    }
+
     /// Advances towards `mark`, and returns the batches that have become due, in offset order. The list may be empty.
     /// Returns `None` once the cursor has reached the mark.
     pub fn step(
@@ -272,7 +286,7 @@ impl Cursor {
     }
 
     /// Rewinds the height if a new epoch begins before it. A takeover may have left out blocks that were already read,
-    /// and other blocks then have their heights. The offset need not be rewound, because offsets are never used twice.
+    /// and other blocks then have their heights. The offset is left to [`go_back`](Self::go_back).
     fn follow_epochs(&mut self, global: &GlobalLedger, ledger: LedgerId) {
         for known in global.epochs_of(ledger) {
             if known.term.membership.epoch > self.epoch {

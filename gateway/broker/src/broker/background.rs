@@ -4,7 +4,8 @@
 //! instead, one organisation's block could bring down the nodes of every organisation.
 
 use super::Broker;
-use crate::groups::coordinator;
+use crate::groups::lowering::Lowering;
+use crate::groups::{coordinator, restored};
 use crate::leaders;
 use crate::shares::dead_letters;
 use bytes::Bytes;
@@ -66,6 +67,21 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     broker.files.answer_siblings();
     tasks.restarting("files", broker.files.clone(), |files| files.run());
     tasks.restarting("group-expiry", broker.groups.clone(), |groups| groups.run_expiry());
+    tasks.restarting("restored-groups", broker.clone(), |it| async move {
+        it.health.serves_reads().await;
+        restored::run(&it.ledgers, &it.groups, &it.exchange.probes).await
+    });
+    tasks.restarting("lowering", broker.clone(), |it| async move {
+        it.health.serves_reads().await;
+        let lowering = Lowering {
+            naming: &it.naming,
+            groups: &it.groups,
+            points: &it.exchange.branch_points,
+            is_reachable: !it.settings.listeners.is_empty(),
+            event_bytes_max: it.settings.events.retention_bytes,
+        };
+        lowering.run().await
+    });
     tasks.restarting("dead-letters", broker.clone(), |it| async move {
         dead_letters::run(&it.groups, &it.exchange, &it.naming).await
     });

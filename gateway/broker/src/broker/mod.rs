@@ -292,8 +292,11 @@ impl Broker {
         let me = Candidate { node: ledgers.node, is_reachable: !settings.listeners.is_empty() };
         let commits = Arc::new(Commits::default());
         let timeout_ms_max = settings.txn_timeout_ms_max;
+        let branches = Branches::open(ledgers.clone(), embedded.clone(), &dir);
+        let points = branches.points.clone();
         let groups =
-            Arc::new(Coordinator::start(consensus.clone(), me, settings.groups, commits.clone(), tasks.clone()));
+            Coordinator::start(consensus.clone(), me, settings.groups, commits.clone(), &points, tasks.clone());
+        let groups = Arc::new(groups);
         if settings.load_policy != Policy::Fixed {
             consensus.balance_load();
         }
@@ -302,8 +305,15 @@ impl Broker {
         health.audit_log_fails = audit.fails.clone();
         let files = settings.own_files.clone();
         let quorums = health.quorums.clone();
-        let exchange =
-            Arc::new(Exchange::new(ledgers.clone(), payloads, checker.clone(), batch_bytes, quorums, tasks.clone()));
+        let exchange = Arc::new(Exchange::new(
+            ledgers.clone(),
+            payloads,
+            checker.clone(),
+            batch_bytes,
+            quorums,
+            points,
+            tasks.clone(),
+        ));
         let topics = Arc::new(Topics {
             ledgers: ledgers.clone(),
             naming: naming.clone(),
@@ -341,13 +351,7 @@ impl Broker {
             ),
             last_backup: LastBackup::open(&dir),
             last_seen: Arc::new(LastSeen::open(&dir)),
-            branches: Follower::start(
-                Branches::open(ledgers.clone(), embedded.clone(), &dir),
-                &dir,
-                health.notices.clone(),
-                settings.keeps_erased.is_some(),
-                &tasks,
-            ),
+            branches: Follower::start(branches, &dir, health.notices.clone(), settings.keeps_erased.is_some(), &tasks),
             restore_catch_up,
             health,
             connector: embedded.clone(),

@@ -13,6 +13,7 @@ pub mod search;
 pub mod starts;
 
 use crate::access::Authorised;
+use crate::groups::probes::Probes;
 use crate::leaders::Redirects;
 use dashmap::DashMap;
 use deliver::Undelivered;
@@ -23,6 +24,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use waybill_connector::Tally;
 use waybill_ledger::state_machine::{Topic, may_read, may_write};
+use waybill_node::branch_points::BranchPoints;
 use waybill_node::budgets::Uses;
 use waybill_node::contracts::denials::Denials;
 use waybill_node::contracts::payloads::Checker;
@@ -64,6 +66,10 @@ pub struct Exchange {
     pub starts: starts::Starts,
     /// Tracks which partitions cannot sequence anything at the moment.
     pub quorums: Arc<Quorums>,
+    /// Where partitions have gone on with another history.
+    pub branch_points: Arc<BranchPoints>,
+    /// The consumers whose groups are about to get their first offsets after a restore.
+    pub probes: Probes,
     /// The connector, or `None` if the node only witnesses.
     connector: Option<Arc<dyn Payloads>>,
     pub(crate) checker: Arc<Checker>,
@@ -96,12 +102,15 @@ impl Exchange {
         checker: Arc<Checker>,
         room_bytes: usize,
         quorums: Arc<Quorums>,
+        branch_points: Arc<BranchPoints>,
         tasks: Tasks,
     ) -> Self {
         Exchange {
             tasks,
             redirects: Redirects::new(ledgers.clone()),
             quorums,
+            branch_points,
+            probes: Probes::default(),
             starts: starts::Starts::default(),
             ledgers,
             connector,
@@ -168,6 +177,9 @@ impl Exchange {
         }
         if holds::pauses(&partition.topic, &config, org, PartnerOperation::Read) {
             return Err(Refusal::PartnerHeld);
+        }
+        if self.branch_points.withholds(&self.ledgers.consensus, &partition.replica) {
+            return Err(Refusal::GatewayBehind);
         }
         Ok(())
     }

@@ -11,11 +11,13 @@ mod expiry;
 mod shares;
 mod task;
 
+use waybill_node::branch_points::BranchPoints;
 use waybill_node::coordination::CoordinatorState;
 use waybill_node::names::{NamedTopic, events_topic};
 use waybill_tasks::Tasks;
 
 use super::commits::Commits;
+use super::lowering::LateCommits;
 use crate::access::Authorised;
 use bytes::Bytes;
 use dashmap::DashMap;
@@ -66,6 +68,8 @@ pub struct Coordinator {
     commits: Arc<Commits>,
     /// Notified when a share group has saved dead letters.
     pub(crate) dead_letters: Arc<Notify>,
+    /// Recognises the commits that were prepared on a branch.
+    pub(super) late_commits: LateCommits,
     tasks: Tasks,
 }
 
@@ -155,11 +159,18 @@ pub struct Candidate {
 }
 
 impl Coordinator {
-    /// Starts the coordinator, which serves groups whenever this node is appointed.
-    pub fn start(node: Node, me: Candidate, limits: Limits, commits: Arc<Commits>, tasks: Tasks) -> Self {
+    /// Starts the coordinator, which serves groups whenever this node is appointed and none of `points` is pending.
+    pub fn start(
+        node: Node,
+        me: Candidate,
+        limits: Limits,
+        commits: Arc<Commits>,
+        points: &BranchPoints,
+        tasks: Tasks,
+    ) -> Self {
         let (taken, state) = watch::channel(CoordinatorState::Loading);
         let changed_at = Arc::new(Mutex::new(Instant::now()));
-        tasks.essential("appointment", appointment::run(node.clone(), me, taken, changed_at.clone()));
+        tasks.essential("appointment", appointment::run(node.clone(), me, taken, changed_at.clone(), points.watch()));
         Coordinator {
             clock: node.clock(),
             node,
@@ -168,6 +179,7 @@ impl Coordinator {
             changed_at,
             groups: Arc::default(),
             dead_letters: Arc::default(),
+            late_commits: LateCommits::default(),
             commits,
             tasks,
         }
@@ -186,6 +198,11 @@ impl Coordinator {
     /// The time by the node's clock, as Kafka has it.
     pub fn now_ms(&self) -> i64 {
         self.clock.now_ms() as i64
+    }
+
+    /// For how long after a restore a group without offsets starts at the backup's end.
+    pub(super) fn restore_window_ms(&self) -> u64 {
+        self.limits.restore_window_ms
     }
 
     /// Watches which node is the coordinator.
@@ -458,6 +475,6 @@ fn check_name(name: &str) -> Result<(), Refusal> {
 }
 
 /// Reads a saved consumer group of either protocol.
-fn as_classic(saved: &Bytes) -> Result<GroupMetadata, MetadataError> {
+pub(super) fn as_classic(saved: &Bytes) -> Result<GroupMetadata, MetadataError> {
     consumer::State::from_saved(saved).map_or_else(|| GroupMetadata::decode(saved), |state| Ok(state.as_classic()))
 }

@@ -6,6 +6,7 @@ use super::calls::{Acquisition, Call, Demand, Reply, Step};
 use super::log;
 use waybill_groups::settings::{OffsetReset, ShareSettings};
 use waybill_groups::share::{Acknowledgement, Holder, ShareGroup};
+use waybill_node::backup_ends;
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Refusal;
 
@@ -75,6 +76,8 @@ fn acquire(
         let is_added = group.is_added(wanted.ledger, wanted.partition_count);
         let Some(mut log) = log.filter(|_| has_enough) else { return Vec::new() };
         let offset_reset = if wanted.is_early || is_added { OffsetReset::Earliest } else { settings.offset_reset };
+        let backup_end = || backup_ends::of_partition(ledgers.organisation(), wanted.ledger);
+        group.begin(now_ms, wanted.ledger, &mut *log, offset_reset, backup_end);
         group.acquire(
             now_ms,
             holder,

@@ -5,6 +5,7 @@ use crate::exchange::deliver::{self, Isolation};
 use std::ops::Range;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_groups::share::{Batch, Log};
+use waybill_node::branch_points::is_left_behind;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::events_topic;
 use waybill_storage::hint::Hint;
@@ -16,14 +17,15 @@ const ENTRIES_MAX: usize = 256;
 /// About the size of an event's record.
 const EVENT_BYTES: u64 = 512;
 
-/// The offsets that both this node and the asking gateway have. `None` if this node does not keep the partition yet.
+/// The offsets that both this node and the asking gateway have. `None` if this node does not keep the partition yet, or
+/// still has a branch of it that the organisation has left.
 pub(super) fn open<'a>(ledgers: &'a Ledgers, wanted: &Wanted, reads_committed: bool) -> Option<Box<dyn Log + 'a>> {
     let within = |ours: Range<Offset>| ours.start.max(wanted.start)..ours.end.min(wanted.end);
     if wanted.ledger.topic == events_topic::ID {
         let offsets = ledgers.organisation().events(|log| within(log.offsets()));
         return Some(Box::new(EventLog { ledgers, offsets }));
     }
-    let replica = ledgers.consensus.replica(wanted.ledger)?;
+    let replica = ledgers.consensus.replica(wanted.ledger).filter(|it| !is_left_behind(&ledgers.consensus, it))?;
     let isolation = Isolation::of(reads_committed.into());
     let offsets = within(isolation.readable_offsets(&replica.reader));
     Some(Box::new(PartitionLog { replica, offsets, reads_committed, batches: Vec::new(), looked_up: 0..0 }))

@@ -334,6 +334,12 @@ impl<'a> Session<'a> {
         let has_new_deletion = mark.deleted_before == Mark::DELETED && reported != Some(mark);
         let silent = if has_new_deletion { archive.copy_deleted_ledger(ledger).await? } else { None };
         let mut cursor = stored.unwrap_or_default();
+        let seen = self.state.read(Row::BranchPoint(ledger))?.unwrap_or(0);
+        let left = archive.broker.exchange.branch_points.left_since(node, ledger, seen);
+        for (number, point) in left.map_err(Setback::unavailable)? {
+            cursor.go_back(point.height, point.offset);
+            self.state.write([Row::Archived(ledger).set(&cursor), Row::BranchPoint(ledger).set(&number)]);
+        }
         rewrites::look_for(archive, ledger, mark, &mut cursor).await?;
         loop {
             let global = node.global().clone();

@@ -7,6 +7,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `began` | which files a new sink takes |
+//! | `branches` | going back after the node has left a branch of the topic |
 //! | `unwritten` | the files that are not written yet |
 //! | `order` | how long a failing file holds up later files |
 //! | `group` | consecutive files that share their syncs |
@@ -17,6 +18,7 @@
 //! | `upkeep` | signing for files that wait, and asking the nodes to keep them |
 
 mod began;
+mod branches;
 mod bucket;
 mod disk;
 mod folder;
@@ -139,6 +141,7 @@ impl Sink {
             opened_ms: ledgers.now_ms(),
             inherited: kept_files::left_by_predecessor(&ledgers.consensus, settings.id(), reader.ledger().topic),
         });
+        branches::go_back(&session)?;
         let next = state.read(Row::Next)?.map_or_else(|| began.first_offset(&reader), Ok)?;
         if reader.log_end_offset() < next {
             return Err(FileError::Unavailable("this node is still catching up with the topic".into()).into());

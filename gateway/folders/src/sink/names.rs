@@ -23,8 +23,8 @@ const IS_THERE: &str = "a file with its name and content is there";
 pub(super) type Occupant = io::Result<Option<Stamp>>;
 
 /// The last file that a sink has begun to put under a name.
-struct Written {
-    manifest: Offset,
+pub(super) struct Written {
+    pub manifest: Offset,
     /// The file's sender and a keyed hash of its SHA-256, followed by the same pair for the file that it replaces,
     /// which a crash may have left in place.
     versions: Vec<(OrgId, Key)>,

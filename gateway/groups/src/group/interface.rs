@@ -296,6 +296,8 @@ pub struct Limits {
     pub session_timeout_ms_max: u64,
     /// How long an unused group is kept, with its offsets. Kafka's `offsets.retention.minutes`.
     pub offsets_retention_ms: u64,
+    /// For how long after a restore a group without offsets starts at the backup's end. `offsets.restore.minutes`.
+    pub restore_window_ms: u64,
     /// Kafka's `group.consumer.session.timeout.ms`.
     pub consumer_session_timeout_ms: Bounded,
     /// Kafka's `group.consumer.heartbeat.interval.ms`.
@@ -338,6 +340,7 @@ impl Default for Limits {
             session_timeout_ms_min: 6_000,
             session_timeout_ms_max: 1_800_000,
             offsets_retention_ms: 7 * 24 * 60 * 60 * 1000,
+            restore_window_ms: 24 * 60 * 60 * 1000,
             consumer_session_timeout_ms: Bounded { default: 45_000, min: 45_000, max: 60_000 },
             consumer_heartbeat_interval_ms: Bounded { default: 5_000, min: 5_000, max: 15_000 },
             share_members_max: 200,

@@ -129,6 +129,29 @@ impl ShareGroup {
         ledger.partition >= *first
     }
 
+    /// Chooses where the group begins in a partition, unless it has a position there. It begins no later than the
+    /// offset that `latest` returns, if any.
+    pub fn begin(
+        &mut self,
+        now_ms: u64,
+        ledger: LedgerId,
+        log: &mut dyn Log,
+        offset_reset: OffsetReset,
+        latest: impl FnOnce() -> Option<Offset>,
+    ) {
+        if self.partitions.contains_key(&ledger) {
+            return;
+        }
+        let start = match offset_reset {
+            OffsetReset::Earliest => Some(log.start()),
+            OffsetReset::Latest => Some(log.end()),
+            OffsetReset::ByDuration { ms } => log.offset_at(now_ms.saturating_sub(ms)),
+        };
+        if let Some(start) = start {
+            self.start(ledger, latest().map_or(start, |latest| start.min(latest.max(log.start()))));
+        }
+    }
+
     /// Locks the next available records of a partition, as far as the budget goes.
     ///
     /// The first call for a partition only chooses where the group begins.
@@ -141,16 +164,7 @@ impl ShareGroup {
         budget: &mut Budget,
         settings: &ShareSettings,
     ) -> Vec<Acquired> {
-        if !self.partitions.contains_key(&ledger) {
-            let start = match settings.offset_reset {
-                OffsetReset::Earliest => Some(log.start()),
-                OffsetReset::Latest => Some(log.end()),
-                OffsetReset::ByDuration { ms } => log.offset_at(now_ms.saturating_sub(ms)),
-            };
-            if let Some(start) = start {
-                self.start(ledger, start);
-            }
-        }
+        self.begin(now_ms, ledger, log, settings.offset_reset, || None);
         if self.starting.contains(&ledger) {
             return Vec::new();
         }

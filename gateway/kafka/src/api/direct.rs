@@ -184,6 +184,10 @@ async fn reset_offsets(
         let reset = broker.groups.reset_shares(&group, starts.collect()).await;
         return begun.end(reset.or_else(|refusal| check(broker, refusal.code()))).map(|()| located);
     }
+    for it in &located {
+        let ledger = LedgerId::new(named.topic.id, it.partition as u32);
+        broker.groups.note_informed(&group, ledger);
+    }
     let partitions = located.iter().map(|it| {
         OffsetCommitRequestPartition::default().with_partition_index(it.partition).with_committed_offset(it.offset)
     });

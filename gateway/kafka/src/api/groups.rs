@@ -14,6 +14,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use waybill_broker::access::Session;
 use waybill_broker::groups::coordinator::{Coordinator, NO_TOKEN};
+use waybill_broker::groups::probes::Probes;
 use waybill_broker::groups::topics;
 use waybill_broker::session::ConnectionError;
 use waybill_groups::group::{CONSUMER, Heartbeat, Identity, Join, Leave, Protocol, SyncRequest};
@@ -29,6 +30,7 @@ use waybill_tasks::Tasks;
 pub async fn handle(
     session: &Session,
     groups: &Coordinator,
+    probes: &Probes,
     request: Request,
     stop: &Tasks,
 ) -> Result<Response, ConnectionError> {
@@ -38,7 +40,10 @@ pub async fn handle(
         match request {
             Request::JoinGroup(request) => context.answer(api, &join(session, groups, request).await),
             Request::SyncGroup(request) => context.answer(api, &sync(session, groups, request).await),
-            Request::Heartbeat(request) => context.answer(api, &heartbeat(session, groups, request).await),
+            Request::Heartbeat(request) => {
+                probes.delay_heartbeat(context, &request.group_id).await;
+                context.answer(api, &heartbeat(session, groups, request).await)
+            }
             Request::LeaveGroup(request) => context.answer(api, &leave(session, groups, request).await),
             other => {
                 // Unreachable: the version table admits no other API.

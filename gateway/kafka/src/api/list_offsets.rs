@@ -66,6 +66,9 @@ pub async fn handle(
         let known = session.topic(&topic.name, AclOperation::Describe);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in &topic.partitions {
+            if let Ok(Ok(ledger)) = known.as_ref().map(|topic| topic.ledger(wanted.partition_index)) {
+                exchange.probes.on_list_offsets(context, ledger, wanted.timestamp == LATEST);
+            }
             let found = match &known {
                 Ok(_) if repeated.contains(&(topic.name.clone(), wanted.partition_index)) => {
                     Err(Refusal::InvalidRequest)

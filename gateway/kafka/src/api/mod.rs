@@ -173,7 +173,9 @@ async fn handle(
         Request::OffsetCommit(request) => {
             context.answer(api, &offsets::commit(session, groups, commits, request).await)
         }
-        Request::OffsetFetch(request) => context.answer(api, &offsets::fetch(session, ledgers, groups, request).await),
+        Request::OffsetFetch(request) => {
+            context.answer(api, &offsets::fetch(session, ledgers, groups, &exchange.probes, request).await)
+        }
         Request::OffsetForLeaderEpoch(request) => {
             context.answer(api, &offset_for_leader_epoch::handle(session, exchange, request))
         }
@@ -213,6 +215,7 @@ async fn handle(
             context.answer(api, &describe_transactions::list(session, groups, request).await)
         }
         Request::ConsumerGroupHeartbeat(request) => {
+            exchange.probes.delay_heartbeat(context, &request.group_id).await;
             context.answer(api, &consumer_groups::heartbeat(session, groups, request).await)
         }
         Request::ConsumerGroupDescribe(request) => {
@@ -251,7 +254,7 @@ async fn handle(
         Request::UpdateFeatures(request) => context.answer(api, &update_features::handle(session, request)),
         Request::DescribeDelegationToken(_) => context
             .answer(api, &DescribeDelegationTokenResponse::default().with_error_code(Refusal::TokensDisabled.code())),
-        request => return groups::handle(session, groups, request, stop).await,
+        request => return groups::handle(session, groups, &exchange.probes, request, stop).await,
     };
     Ok(response?)
 }

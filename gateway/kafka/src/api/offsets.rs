@@ -18,27 +18,33 @@ use kafka_protocol::messages::{
     GroupId, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use uuid::Uuid;
 use waybill_broker::access::{Authorised, Session};
 use waybill_broker::groups::commits::Commits;
 use waybill_broker::groups::coordinator::{Coordinator, NO_TOKEN};
+use waybill_broker::groups::probes::Probes;
+use waybill_broker::groups::restored::Asking;
 use waybill_broker::groups::topics;
 use waybill_groups::group::{Commit, Identity};
 use waybill_ledger::organisation::{
     AclOperation, Answer, Command, CommitOffsets, CommittedOffset, OFFSET_METADATA_BYTES_MAX, OffsetCommit,
-    OffsetOutcome,
+    OffsetOutcome, ResourceKind,
 };
+use waybill_node::backup_ends;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::NamedTopic;
 use waybill_protocol::error::Refusal;
 use waybill_protocol::wire::versions::Api;
-use waybill_types::{LedgerId, TopicId};
+use waybill_types::{LedgerId, Offset, TopicId};
 
 /// A partition's index, and either the position of its offset in the ledger command or the reason why it was left out.
 type Placed = (i32, Result<usize, Refusal>);
 /// A topic's name and its id. Each version of a message carries only one of the two.
 type NameAndId = (TopicName, Uuid);
+
+/// For each group, the offsets to answer with in partitions in which it has none.
+type Starts = HashMap<GroupId, BTreeMap<LedgerId, Offset>>;
 
 /// The first version of both APIs with topic ids (KIP-848).
 const BY_ID_SINCE: i16 = 10;
@@ -79,6 +85,7 @@ pub async fn commit(
         Ok(group) => group,
         Err(refusal) => return refused(refusal.code()),
     };
+    let is_member = identity.generation >= 0;
     match groups.may_commit(&group, Commit { token: NO_TOKEN, identity }).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => return refused(code(error)),
@@ -86,7 +93,10 @@ pub async fn commit(
     }
     tracing::trace!(group = %request.group_id.0, client = %session.context.client_id, "offsets committed");
     let is_by_id = session.context.version >= BY_ID_SINCE;
-    let Entries { entries, placed, names } = entries(session, groups.now_ms(), &request.topics, is_by_id);
+    let Entries { mut entries, placed, names } = entries(session, groups.now_ms(), &request.topics, is_by_id);
+    if !is_member {
+        groups.lower_late_commit(&group, &mut entries);
+    }
     let command = CommitOffsets { group: request.group_id.to_string(), entries: entries.clone() };
     let outcomes = if entries.is_empty() { Ok(Vec::new()) } else { store(groups, command).await };
     let outcomes = match outcomes {
@@ -203,6 +213,7 @@ impl Position {
 }
 
 /// Reads a group's positions. A partition without a commit has offset -1 and no error, even if the group is unknown.
+/// For a time after a restore that [differs](waybill_broker::groups::restored).
 ///
 /// While the ledger is loading after a start, -1 could be wrong and make consumers start over, so they get a retriable
 /// error instead.
@@ -210,19 +221,68 @@ pub async fn fetch(
     session: &Session,
     ledgers: &Ledgers,
     groups: &Coordinator,
+    probes: &Probes,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     let loaded = async {
         groups.loaded().await?;
         // The ledger's leader may have acknowledged a write that this node has not applied yet.
-        if request.require_stable { ledgers.organisation_loaded().await } else { Ok(()) }
+        if request.require_stable {
+            ledgers.organisation_loaded().await?;
+        }
+        starts_after_restore(session, ledgers, groups, probes, &request).await
     };
     match loaded.await {
-        Ok(()) => stored(session, ledgers, groups, request),
+        Ok(starts) => stored(session, ledgers, groups, &starts, request),
         Err(refusal) => {
             failed(session.context.version, request, refusal.code_for(Api::OffsetFetch, session.context.version))
         }
     }
+}
+
+/// Decides where groups begin in the named partitions for which they have no offset, if we were restored recently.
+async fn starts_after_restore(
+    session: &Session,
+    ledgers: &Ledgers,
+    groups: &Coordinator,
+    probes: &Probes,
+    request: &OffsetFetchRequest,
+) -> Result<Starts, Refusal> {
+    let mut starts = Starts::new();
+    if !backup_ends::are_in_force(groups.ledger()) {
+        return Ok(starts);
+    }
+    let mut asked = BTreeMap::<&GroupId, BTreeMap<(&TopicName, Uuid), BTreeSet<i32>>>::new();
+    for topic in request.topics.iter().flatten() {
+        let topics = asked.entry(&request.group_id).or_default();
+        topics.entry((&topic.name, Uuid::nil())).or_default().extend(&topic.partition_indexes);
+    }
+    for group in &request.groups {
+        for topic in group.topics.iter().flatten() {
+            let topics = asked.entry(&group.group_id).or_default();
+            topics.entry((&topic.name, topic.topic_id)).or_default().extend(&topic.partition_indexes);
+        }
+    }
+    let is_by_id = session.context.version >= BY_ID_SINCE;
+    for (group, topics) in asked {
+        if !session.may_see(ResourceKind::Group, group) || groups.is_share_group(group) {
+            continue;
+        }
+        let noted = groups.ledger().group_topics(group);
+        let mut lacking = Vec::new();
+        for ((name, id), indexes) in topics {
+            let Ok(named) = resolve(session, name, id, is_by_id, AclOperation::Describe) else { continue };
+            let lacks = |index: &i32| {
+                named.has(*index)
+                    && !named.is_awaited()
+                    && groups.ledger().committed(group, named.topic.id, *index as u32).is_none_or(|it| it.offset < 0)
+                    && topics::first_offset(ledgers, &noted, &named, *index).is_none()
+            };
+            lacking.extend(indexes.into_iter().filter(lacks).map(|index| (NamedTopic::clone(&named), index)));
+        }
+        starts.insert(group.clone(), Asking { session, ledgers, groups, probes, group }.prepare(lacking).await?);
+    }
+    Ok(starts)
 }
 
 /// Puts the error where the version expects it: per partition, at the top level, or per group.
@@ -253,6 +313,7 @@ fn stored(
     session: &Session,
     ledgers: &Ledgers,
     groups: &Coordinator,
+    starts: &Starts,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     let version = session.context.version;
@@ -264,7 +325,7 @@ fn stored(
             partitions_once(&mut topics, |topic| (&topic.name, &mut topic.partition_indexes), |index| *index);
             topics.into_iter().map(|topic| ((topic.name, Uuid::nil()), topic.partition_indexes)).collect()
         });
-        let topics = positions(session, ledgers, groups, &request.group_id, wanted, request.require_stable)
+        let topics = positions(session, ledgers, groups, starts, &request.group_id, wanted, request.require_stable)
             .into_iter()
             .map(|((name, _), positions)| {
                 let partitions = positions.into_iter().map(|position| {
@@ -286,7 +347,7 @@ fn stored(
         let wanted = group.topics.map(|topics| {
             topics.into_iter().map(|topic| ((topic.name, topic.topic_id), topic.partition_indexes)).collect()
         });
-        let topics = positions(session, ledgers, groups, &group.group_id, wanted, request.require_stable)
+        let topics = positions(session, ledgers, groups, starts, &group.group_id, wanted, request.require_stable)
             .into_iter()
             .map(|((name, id), positions)| {
                 let partitions = positions.into_iter().map(|position| {
@@ -327,6 +388,7 @@ fn positions(
     session: &Session,
     ledgers: &Ledgers,
     groups: &Coordinator,
+    starts: &Starts,
     group: &GroupId,
     wanted: Option<Vec<(NameAndId, Vec<i32>)>>,
     require_stable: bool,
@@ -367,7 +429,10 @@ fn positions(
                 Ok(topic) if !is_share_group => {
                     let committed = ledger.committed(group, topic.topic.id, index as u32);
                     let first = || topics::first_offset(ledgers, &noted, topic, index).map(unread);
-                    position(topic.topic.id, index, committed.or_else(first))
+                    let partition = LedgerId::new(topic.topic.id, index as u32);
+                    let start = starts.get(group).and_then(|starts| starts.get(&partition)).copied().map(unread);
+                    groups.note_informed(group, partition);
+                    position(topic.topic.id, index, start.or(committed).or_else(first))
                 }
                 _ => none(index, refusal),
             });

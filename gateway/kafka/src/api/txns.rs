@@ -147,7 +147,7 @@ async fn keep_offsets(
     groups: &Coordinator,
     txns: &Arc<TxnCoordinator>,
     request: &TxnOffsetCommitRequest,
-    entries: Vec<OffsetCommit>,
+    mut entries: Vec<OffsetCommit>,
     names: &[String],
 ) -> Result<(), Refusal> {
     let id = session.txn_id(&request.transactional_id, AclOperation::Write)?;
@@ -169,6 +169,9 @@ async fn keep_offsets(
         }
     };
     check_member().await?;
+    if identity.generation < 0 {
+        groups.lower_late_commit(&group, &mut entries);
+    }
     let add = AddToTxn {
         producer: ProducerEpoch { id: request.producer_id.0, epoch: request.producer_epoch },
         may_begin: session.context.version >= PROTOCOL_2_SINCE,

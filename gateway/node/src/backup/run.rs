@@ -264,6 +264,7 @@ impl Run {
         if !node.is_hidden() && node.replica(LedgerId::SYSTEM).is_none_or(|system| system.lost_blocks().is_some()) {
             return Err("this node lacks blocks of the system ledger: see `waybill status`".into());
         }
+        let ends = crate::backup_ends::measure(&node);
         let organisation = node.organisation().snapshot();
         let system = node.global().system();
         self.out.index.organisation_entries = node.organisation_entries();
@@ -274,7 +275,8 @@ impl Run {
         replicas.retain(|replica| is_kept(replica.ledger));
         let points =
             join_all(replicas.iter().map(|replica| Point::now(&node, self.of.connector.as_deref(), replica))).await;
-        let state = self.state(organisation).await?;
+        let mut state = self.state(organisation).await?;
+        state.files.insert(crate::backup_ends::FILE.into(), waybill_types::Codec::to_bytes(&ends));
 
         // Remove a ledger only on proof that its topic is gone. A replica may be absent merely because it has not
         // started yet.

@@ -33,6 +33,7 @@ use waybill_consensus::node::SmallFile;
 use waybill_tasks::blocking;
 use waybill_types::{Codec, Commitment, Digest, LedgerEntry, LedgerId, NodeId, codec_struct};
 
+use crate::branch_points::{BranchPoint, BranchPoints};
 use crate::ledgers::Ledgers;
 pub use branch::Branch;
 use export::Content;
@@ -49,6 +50,8 @@ pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// The branches that a node has left.
 pub struct Branches {
+    /// Where the branches began, for the cursors that must go back there.
+    pub points: Arc<BranchPoints>,
     ledgers: Ledgers,
     connector: Option<Arc<Connector>>,
     dir: PathBuf,
@@ -79,6 +82,7 @@ impl Branches {
     pub fn open(ledgers: Ledgers, connector: Option<Arc<Connector>>, data_dir: &Path) -> Self {
         let file = SmallFile::new(data_dir.join(STATE_FILE));
         Branches {
+            points: Arc::new(BranchPoints::open(data_dir)),
             ledgers,
             connector,
             dir: data_dir.join(DIR),
@@ -103,7 +107,10 @@ impl Branches {
             })
             .await?;
         }
-        Ok(())
+        let point =
+            |it: &Branch| BranchPoint::of_branch(&self.ledgers.consensus, &it.reader, it.shared, it.offsets.start);
+        let points = branches.iter().filter_map(|branch| point(branch).transpose()).collect::<Result<_, _>>()?;
+        Ok(self.points.note(points).await?)
     }
 
     /// Notes that the payloads of branches are to be destroyed in the stores. The branches must be [kept](Self::keep)

@@ -8,6 +8,7 @@ use waybill_consensus::node::Node;
 use waybill_ledger::organisation::events::{Cursor, Event};
 use waybill_ledger::partition::Reader;
 use waybill_ledger::state_machine::{may_read, may_write};
+use waybill_node::branch_points::is_left_behind;
 use waybill_node::names::Names;
 use waybill_types::entry::Config;
 use waybill_types::{Height, Leaf, LedgerEntry, LedgerId, OrgId, Outcome};
@@ -53,7 +54,11 @@ impl<'a> Source<'a> {
         if ledger == LedgerId::SYSTEM && node.is_hidden() {
             return Some(Source { node, ledger, reader: None, is_party: true });
         }
-        let reader = node.replica(ledger).map(|replica| replica.reader.clone());
+        let replica = node.replica(ledger);
+        if replica.as_ref().is_some_and(|replica| is_left_behind(node, replica)) {
+            return None;
+        }
+        let reader = replica.map(|replica| replica.reader.clone());
         let (is_party, may_have_been) = match &reader {
             Some(reader) => {
                 let config = reader.config()?;

@@ -95,6 +95,9 @@ async fn take_over(Case { asked, directory, say }: Case<'_>, survivor: Survivor,
         RestoringNode { restore, later_nodes, directory, rejoin, successor, node: &node, started: Instant::now(), say };
     let taken = async {
         running.get_admitted(&port).await?;
+        if restore.dismisses_all {
+            crate::groups::start_at_last_commits(&node, say).await?;
+        }
         running.catch_up().await;
         let obstacles = running.take_over().await;
         for (ledger, obstacle) in &obstacles {

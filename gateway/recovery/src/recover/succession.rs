@@ -19,6 +19,8 @@ use waybill_consensus::wall_ms;
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::partition::ReadError;
 use waybill_node::backup::{INHERITED_BACKUP_FILE, Index, LastBackup, RestoreCatchUp, RestoreState, State};
+use waybill_node::backup_ends;
+use waybill_node::branch_points;
 use waybill_node::branches::{self, Branch, Branches};
 use waybill_node::data_dir;
 use waybill_node::delivery::evidence::EvidenceLedgers;
@@ -106,8 +108,8 @@ async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> 
     let node = &copy.node;
     let data = &case.directory.process().data_dir;
     let prepared = case.directory.load()?;
-    if data.join(branches::STATE_FILE).exists() {
-        fs::copy(data.join(branches::STATE_FILE), case.scratch().join(branches::STATE_FILE))?;
+    for name in [branches::STATE_FILE, branch_points::FILE].into_iter().filter(|name| data.join(name).exists()) {
+        fs::copy(data.join(name), case.scratch().join(name))?;
     }
     let mut connector = None;
     if prepared.has_connector {
@@ -245,6 +247,9 @@ impl Handover {
             .ok_or("the backup is that of a successor: this node was replaced already")?
             .clone();
         let root = agreement.roster().part(&lost.org).ok_or("the organisation has left the network")?.org.root_key;
+        let mut state = self.state.clone();
+        let ends = backup.as_ref().and_then(|backup| backup.state.files.get_key_value(backup_ends::FILE));
+        state.files.extend(ends.map(|(name, ends)| (name.clone(), ends.clone())));
         let (index, pieces) = backup.map(|backup| (backup.index, backup.pieces)).unzip();
         let (mut ledgers, received, evidence) =
             index.map(|index| (index.ledgers, index.received, index.evidence)).unwrap_or_default();
@@ -265,7 +270,7 @@ impl Handover {
         };
         Ok(Source {
             index,
-            state: self.state.clone(),
+            state,
             agreement,
             lost,
             kept: self.kept.clone(),
@@ -297,7 +302,7 @@ impl Handover {
             self.store(case)?;
         }
         move_branches(&case.scratch().join(branches::DIR), &data.join(branches::DIR))?;
-        move_all(["archive", branches::STATE_FILE], &case.scratch(), data)?;
+        move_all(["archive", branches::STATE_FILE, branch_points::FILE], &case.scratch(), data)?;
         let state = RestoreState::load(data)?.unwrap_or_else(|| RestoreState::begun(self.predecessor, self.time_ms));
         (case.say)(format!(
             "The old journal and archive are in {}. Delete them once nothing is missing.",

@@ -11,6 +11,7 @@ pub(super) fn limits(values: &mut Values) -> Option<Limits> {
     let usual = Limits::default();
     let delay_ms = values.read("group.initial.rebalance.delay.ms", "3000", |text| number(text, 0..=60_000));
     let retention = at_least(values, "offsets.retention.minutes", usual.offsets_retention_ms / 60_000, None);
+    let restore_window = at_least(values, "offsets.restore.minutes", usual.restore_window_ms / 60_000, Some(0));
     let members_max = at_least(values, "group.max.size", usual.members_max as u64, None);
     let min_ms = at_least(values, "group.min.session.timeout.ms", usual.session_timeout_ms_min, None);
     let max_ms = at_least(values, "group.max.session.timeout.ms", usual.session_timeout_ms_max, min_ms);
@@ -24,6 +25,7 @@ pub(super) fn limits(values: &mut Values) -> Option<Limits> {
     Some(Limits {
         initial_rebalance_delay_ms: delay_ms?.unsigned_abs(),
         offsets_retention_ms: retention? * 60_000,
+        restore_window_ms: restore_window? * 60_000,
         members_max: members_max? as usize,
         session_timeout_ms_min: min_ms?,
         session_timeout_ms_max: max_ms?,

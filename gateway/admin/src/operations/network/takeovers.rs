@@ -79,7 +79,7 @@ impl AdminCommand for TakeOverPartition {
     }
 
     fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Obstacle, ()> {
-        Box::pin(async move { broker.ledgers.consensus.take_over(self.0).await })
+        Box::pin(async move { broker.exchange.branch_points.take_over(&broker.ledgers.consensus, self.0).await })
     }
 }
 

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use waybill_consensus::node::{Node, Siblings};
 use waybill_ledger::organisation::{Command, Coordination};
+use waybill_node::branch_points::Noted;
 use waybill_node::coordination::CoordinatorState;
 use waybill_types::{Codec, NodeId};
 
@@ -29,6 +30,7 @@ pub(super) async fn run(
     me: Candidate,
     state: watch::Sender<CoordinatorState>,
     changed_at: Arc<Mutex<Instant>>,
+    mut branch_points: watch::Receiver<Noted>,
 ) {
     let mut status = node.organisation_status();
     let mut siblings = node.siblings();
@@ -41,9 +43,12 @@ pub(super) async fn run(
             // An appointment from before our restart is void, since some of that run's writes may still be in flight.
             former = Some(node.organisation().coordinator().map_or(0, |appointed| appointed.epoch));
         }
+        // The stored groups are being lowered, in an epoch that this node has begun for that purpose.
+        let is_lowering = branch_points.borrow_and_update().has_pending();
         let appointed = node.organisation().coordinator().filter(|_| in_contact);
         let next = match (appointed, former) {
             (Some(appointed), _) if appointed.node != me.node => CoordinatorState::Elsewhere(appointed.node),
+            (Some(_), _) if is_lowering => CoordinatorState::Loading,
             (Some(appointed), Some(former)) if appointed.epoch > former => CoordinatorState::Active(appointed.epoch),
             (Some(_), _) => CoordinatorState::Loading,
             // The only node of an organisation is sure to be appointed.
@@ -57,7 +62,7 @@ pub(super) async fn run(
         }
         let leads = status.current().leads() && in_contact && former.is_some();
         let wanted = if next == CoordinatorState::Loading && former.is_some() && appointed.is_some() {
-            Some(me.node)
+            (!is_lowering).then_some(me.node)
         } else if leads {
             choose(&node, me, appointed, &there).filter(|wanted| appointed.map(|now| now.node) != Some(*wanted))
         } else {
@@ -71,6 +76,7 @@ pub(super) async fn run(
             // The status also changes with each command that this node applies, so a new appointment wakes the loop.
             changed = status.changed() => if changed.is_none() { return },
             Ok(()) = siblings.changed() => {}
+            Ok(()) = branch_points.changed() => {}
             () = tokio::time::sleep(RETRY_PAUSE), if former.is_none() => {}
         }
     }

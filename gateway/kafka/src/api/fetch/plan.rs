@@ -120,6 +120,13 @@ impl Plan {
                 let left = limit(wanted.partition_max_bytes).min(bytes_max.saturating_sub(plan.bytes));
                 let found = match resolved.get_or_init(resolve) {
                     Ok(named) if named.is_awaited() => nothing_yet(named, wanted),
+                    Ok(named)
+                        if named
+                            .ledger(wanted.partition)
+                            .is_ok_and(|it| exchange.probes.holds_up(&session.context, it)) =>
+                    {
+                        Err(Refusal::GatewayBehind)
+                    }
                     Ok(named) if named.is_events() => named
                         .ledger(wanted.partition)
                         .and(events_opened)
