@@ -1,11 +1,11 @@
 //! Records what the members of a consumer group or a share group have received of one topic, and checks it. All members
-//! read with `read_committed`, from the start of the topic.
+//! read with `read_committed`, from the start of the topic unless the group [begins at the end](Group::at_latest).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::finding::{Finding, Kind};
-use crate::history::{Log, Outcome, Seen};
+use crate::history::{Log, Outcome, Seen, Write};
 
 /// The settings of a share group. No fault of a round repeats often enough to use up a record's deliveries.
 pub const SHARE_SETTINGS: [(&str, &str); 4] = [
@@ -43,6 +43,9 @@ pub struct Group {
     /// All that its members have got, repeats included.
     pub deliveries: Vec<Delivery>,
     group_type: GroupType,
+    /// For a group that begins at the end, the offset from which it must get each partition's records, once that is
+    /// known.
+    starts: Option<BTreeMap<i32, i64>>,
     /// When a broker first confirmed that a record is accepted, by the record's number.
     confirmed: BTreeMap<usize, Duration>,
     redelivered: BTreeSet<usize>,
@@ -56,10 +59,34 @@ impl Group {
             organisation,
             deliveries: Vec::new(),
             group_type,
+            starts: None,
             confirmed: BTreeMap::new(),
             redelivered: BTreeSet::new(),
             is_restoring: false,
         }
+    }
+
+    /// A group with `latest`, which is owed nothing of a partition until it [has a position](Self::note_position)
+    /// there.
+    pub fn at_latest(organisation: &'static str, group_type: GroupType) -> Self {
+        Group { starts: Some(BTreeMap::new()), ..Group::new(organisation, group_type) }
+    }
+
+    /// Notes that a broker has stored the group's position in a partition. No restore excuses a skip from then on.
+    pub fn note_position(&mut self, partition: i32, offset: i64) {
+        if let Some(starts) = &mut self.starts {
+            starts.entry(partition).or_insert(offset);
+        }
+    }
+
+    /// Whether the group begins at the end, and has no position in this partition yet.
+    pub fn lacks_position(&self, partition: i32) -> bool {
+        self.starts.as_ref().is_some_and(|starts| !starts.contains_key(&partition))
+    }
+
+    /// Notes that so much time has passed that the group's offsets may have expired.
+    pub fn forget_positions(&mut self) {
+        self.starts.iter_mut().for_each(BTreeMap::clear);
     }
 
     /// Notes that a member has got a record.
@@ -105,7 +132,8 @@ impl Group {
             write.outcome == Outcome::Kept && stays && readable.contains(number)
                 || log.is_lasting(*number) && is_passed(*number)
         };
-        let skipped = (0..log.writes.len()).filter(|number| !delivered.contains(number)).filter(is_due);
+        let missing = (0..log.writes.len()).filter(|number| !delivered.contains(number));
+        let skipped = missing.filter(|number| self.has_begun_before(&log.writes[*number])).filter(is_due);
         Kind::Skipped.among(self.describe(log), skipped)
     }
 
@@ -126,6 +154,11 @@ impl Group {
         findings.into_iter().flatten().collect()
     }
 
+    fn has_begun_before(&self, write: &Write) -> bool {
+        let Some(starts) = &self.starts else { return true };
+        starts.get(&write.partition).zip(write.offset).is_some_and(|(start, offset)| *start <= offset)
+    }
+
     fn describe(&self, log: &Log) -> String {
         format!("records of {} in a {:?} group at {}", log.topic.name, self.group_type, self.organisation)
     }
@@ -134,7 +167,6 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Write;
     use crate::history::tests::{kept, log_of};
 
     fn delivery(number: usize, at_s: u64) -> Delivery {

@@ -35,8 +35,8 @@ mod system;
 mod workload;
 
 pub use command::Finished;
-pub use kafka::{Batch, KafkaError, Producer, Verdict};
+pub use kafka::{Batch, KafkaError, Producer, Protocol, Reset, Verdict};
 pub use plan::Plan;
 pub use process::{keep_trace, levels_or_exit, run, scenario};
-pub use sim::{DAY_MS, Joining, Sending, SharingMember, Sim, Work};
+pub use sim::{DAY_MS, GroupMember, Joining, Sending, SharingMember, Sim, Work};
 pub use workload::operators::Act;

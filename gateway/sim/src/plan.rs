@@ -2,6 +2,7 @@
 //! manual promises to keep every record.
 
 mod accidents;
+mod groups;
 mod removal;
 mod restores;
 
@@ -291,7 +292,9 @@ impl Plan {
                 sim.replace(name);
                 wait_for_spare_replicas(sim, name);
             }
-            Fault::Restore(name) => self.after_a_backup(sim, name, Members::On, |sim| drop(sim.restore(name))),
+            Fault::Restore(name) => {
+                self.after_a_backup(sim, name, Members::On, |sim| drop(sim.restore_with(name, groups::any_gap())))
+            }
             Fault::Accident(accident) => accident.inflict(self, sim),
             Fault::Decline(time) => self.decline(sim, time),
         }

@@ -4,6 +4,7 @@
 //! `waybill backup` has written.
 
 mod destination;
+mod groups;
 mod schemas;
 mod snapshot;
 mod two_companies;

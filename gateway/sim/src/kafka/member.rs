@@ -1,5 +1,5 @@
-//! Acts as a member of a consumer group that is subscribed to one topic, with `auto.offset.reset=earliest`. The member
-//! stays with one gateway until that fails, whichever node leads the partition.
+//! Acts as a member of a consumer group that is subscribed to one topic. The member stays
+//! with one gateway until that fails, whichever node leads the partition.
 
 use super::{Client, Consumed, Fetched, KafkaError, check};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -17,8 +17,10 @@ use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_test_wire::requests::{group_id, text, topic_name};
+use waybill_test_wire::requests::{EARLIEST, group_id, text, topic_name};
 
+/// The timestamp with which ListOffsets asks for the end of the log.
+const LATEST: i64 = -1;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(4);
 /// Less than this client waits for a response, since a join is answered only when the rebalance is over.
 const REBALANCE_TIMEOUT_MS: i32 = 10_000;
@@ -33,10 +35,20 @@ pub enum Protocol {
     Consumer,
 }
 
+/// Where a group without an offset begins: `auto.offset.reset`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reset {
+    /// At the log start.
+    Earliest,
+    /// At the end of the log, which is Kafka's default.
+    Latest,
+}
+
 /// One member.
 pub struct Member {
     client: Client,
     protocol: Protocol,
+    reset: Reset,
     group: String,
     topic: String,
     id: StrBytes,
@@ -60,10 +72,11 @@ struct Membership {
 
 impl Member {
     /// It joins with its first poll. Under the classic protocol, the coordinator gives it another id.
-    pub fn new(client: Client, protocol: Protocol, group: &str, id: &str, topic: &str) -> Self {
+    pub fn new(client: Client, protocol: Protocol, reset: Reset, group: &str, id: &str, topic: &str) -> Self {
         Member {
             client,
             protocol,
+            reset,
             group: group.into(),
             topic: topic.into(),
             id: text(if protocol == Protocol::Classic { "" } else { id }),
@@ -106,6 +119,11 @@ impl Member {
         Ok(fetched.records.into_iter().map(|record| (partition, record)).collect())
     }
 
+    /// The next offset of each partition that it has fetched from.
+    pub fn positions(&self) -> Vec<(i32, i64)> {
+        self.positions.iter().filter_map(|(index, position)| Some((*index, (*position)?))).collect()
+    }
+
     /// One attempt to commit all that it has polled.
     pub async fn commit(&mut self) -> Result<(), KafkaError> {
         let partitions = Vec::from_iter(self.positions.iter().filter_map(|(index, position)| {
@@ -129,7 +147,13 @@ impl Member {
     async fn fetch(&mut self, partition: i32, position: Option<i64>) -> Result<Fetched, KafkaError> {
         let next_offset = match position {
             Some(offset) => offset,
-            None => self.client.try_committed(&self.group, &self.topic, partition).await?.unwrap_or(0),
+            None => match self.client.try_committed(&self.group, &self.topic, partition).await? {
+                Some(offset) => offset,
+                None => {
+                    let timestamp = if self.reset == Reset::Latest { LATEST } else { EARLIEST };
+                    self.client.offset_at(&self.topic, partition, timestamp).await?
+                }
+            },
         };
         let mut fetched = Fetched { next_offset, ..Fetched::default() };
         self.client.read_once(&self.topic, partition, &mut fetched).await.map(|()| fetched)

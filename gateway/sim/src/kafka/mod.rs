@@ -11,7 +11,7 @@ mod worker;
 
 pub use admin::NewTopic;
 pub use consumer::{Consumed, Fetched};
-pub use member::{Member, Protocol};
+pub use member::{Member, Protocol, Reset};
 pub use producer::{Batch, Producer};
 pub use worker::{Delivered, Verdict, Worker};
 

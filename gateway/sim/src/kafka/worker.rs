@@ -1,4 +1,4 @@
-//! Acts as a member of a share group that has the same name as its topic. The member stays with one gateway until that
+//! Acts as a member of a share group that is subscribed to one topic. The member stays with one gateway until that
 //! fails, whichever node leads the partition.
 
 use super::{Client, Consumed, KafkaError, check, retrying};
@@ -40,6 +40,7 @@ pub struct Delivered {
 /// One member.
 pub struct Worker {
     client: Client,
+    group: String,
     topic: String,
     id: String,
     /// What to set whenever it joins, since a restore may have lost the group's settings.
@@ -52,10 +53,11 @@ pub struct Worker {
 
 impl Worker {
     /// It joins with its first fetch.
-    pub fn new(client: Client, id: &str, topic: &str, settings: &[(&str, &str)]) -> Self {
+    pub fn new(client: Client, group: &str, id: &str, topic: &str, settings: &[(&str, &str)]) -> Self {
         let settings = settings.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
         Worker {
             client,
+            group: group.into(),
             topic: topic.into(),
             id: id.into(),
             settings,
@@ -71,7 +73,7 @@ impl Worker {
             self.heartbeat().await?;
         }
         let request = ShareFetchRequest::default()
-            .with_group_id(Some(group_id(&self.topic)))
+            .with_group_id(Some(group_id(&self.group)))
             .with_member_id(Some(text(&self.id)))
             .with_share_session_epoch(self.session_epoch)
             .with_max_wait_ms(2_000)
@@ -109,7 +111,7 @@ impl Worker {
         let topic =
             AcknowledgeTopic::default().with_topic_id(self.assigned[0].topic_id).with_partitions(vec![partition]);
         let request = ShareAcknowledgeRequest::default()
-            .with_group_id(Some(group_id(&self.topic)))
+            .with_group_id(Some(group_id(&self.group)))
             .with_member_id(Some(text(&self.id)))
             .with_share_session_epoch(self.session_epoch)
             .with_is_renew_ack(verdicts.iter().any(|(_, verdict)| *verdict == Verdict::Renew))
@@ -123,16 +125,16 @@ impl Worker {
 
     /// The machine of the group's coordinator, with its port.
     pub async fn coordinator(&mut self) -> Result<String, KafkaError> {
-        retrying!(&mut self.client, self.client.coordinator(&self.topic, 0))
+        retrying!(&mut self.client, self.client.coordinator(&self.group, 0))
     }
 
     async fn heartbeat(&mut self) -> Result<(), KafkaError> {
         let member = self.member.take();
         if member.is_none() {
-            self.client.alter_group(&self.topic, &self.settings).await?;
+            self.client.alter_group(&self.group, &self.settings).await?;
         }
         let request = ShareGroupHeartbeatRequest::default()
-            .with_group_id(group_id(&self.topic))
+            .with_group_id(group_id(&self.group))
             .with_member_id(text(&self.id))
             .with_member_epoch(member.map_or(0, |(epoch, _)| epoch))
             .with_subscribed_topic_names(Some(vec![topic_name(&self.topic)]));

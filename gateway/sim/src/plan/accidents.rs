@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::groups::any_gap;
 use super::restores::Members;
 use super::{Fault, Network, Plan, Random, TRADERS, nodes_of, wait_until_all_are_ready};
 use crate::sim::{DAY_MS, Sim, organisation_of};
@@ -110,7 +111,7 @@ fn restore_without_members(sim: &mut Sim) {
     let members = Vec::from_iter(sim.machines().into_iter().filter(|name| *name != "acme"));
     members.iter().for_each(|name| sim.stop(name));
     sim.lose_disk("acme");
-    sim.recover("acme", "--backup acme.backup");
+    sim.recover("acme", &format!("--backup acme.backup {}", any_gap()));
     members.iter().for_each(|name| sim.spawn(name));
     // A member finds the branches of its partitions only once it follows the system ledger again.
     for _ in 0..2 {

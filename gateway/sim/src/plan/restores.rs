@@ -7,9 +7,6 @@
 //!    party has granted, revoked, created, deleted or altered since the backup may be undone. No operator acts from the
 //!    backup on, and the backup is repeated if a node has published a key meanwhile. The same holds if the members are
 //!    off.
-//! 2. **Groups after a restore.** A group that began after the backup would skip records with
-//!    `auto.offset.reset=latest`, and a partner's group after a small `--gap`. So groups begin at the earliest offset,
-//!    and the gap is the default one. A restored share group may also deliver again what it had accepted.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -62,6 +59,7 @@ impl Plan {
             let published = keys_published(sim);
             let backup = format!("backup {name}.backup");
             sim.eventually("a complete backup", |sim| sim.try_waybill(name, &backup).result());
+            self.add_late_groups(sim, name);
             sim.sleep(AGE);
             let _erasures = sim.pause(Activity::Erasing, &[name]);
             let _own_acts = sim.pause(Activity::Operating, &own_unless_frozen);

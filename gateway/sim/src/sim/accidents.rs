@@ -3,6 +3,7 @@
 use std::fs;
 use std::sync::atomic::Ordering;
 
+use waybill_checker::groups::Group;
 use waybill_checker::lapses::Cause;
 
 use super::{Joining, Sim, organisation_of};
@@ -80,6 +81,9 @@ impl Sim {
     pub fn stop_all_for(&mut self, days: i64) {
         self.stop_all();
         self.note(format_args!("{days} days pass"));
+        for flow in self.workload.flows() {
+            flow.log.lock().groups.iter_mut().for_each(Group::forget_positions);
+        }
         for machine in self.hosts.iter().map(|host| host.machine).chain([self.clients]) {
             machine.clock_offset_ms.fetch_add(days * DAY_MS, Ordering::Relaxed);
         }

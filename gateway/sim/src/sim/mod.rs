@@ -12,6 +12,7 @@
 //! | `roots` | changes that roots sign offline |
 //! | `secrets` | what a member could find out about another |
 //! | `clients` | topics and records |
+//! | `groups`, `shares` | single members of consumer groups and share groups |
 //! | `measuring` | what a record costs, and how long it takes |
 //! | `traffic` | the workload in the background |
 //! | `verdict` | [`Sim::settle`], which checks all promises |
@@ -19,6 +20,7 @@
 mod accidents;
 mod clients;
 mod faults;
+mod groups;
 mod measuring;
 mod misdeeds;
 mod nodes;
@@ -30,6 +32,7 @@ mod traffic;
 mod verdict;
 
 pub use accidents::DAY_MS;
+pub use groups::GroupMember;
 pub use measuring::{Sending, Work};
 pub use operator::Joining;
 pub use shares::SharingMember;

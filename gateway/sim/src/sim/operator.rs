@@ -117,8 +117,15 @@ impl Sim {
     /// has said.
     #[track_caller]
     pub fn restore(&mut self, name: &str) -> String {
+        self.restore_with(name, "")
+    }
+
+    /// The same with further options.
+    #[track_caller]
+    pub fn restore_with(&mut self, name: &str, options: &str) -> String {
         self.lose_disk(name);
-        let said = self.try_restore(name, "").result().unwrap_or_else(|said| panic!("the restore has failed: {said}"));
+        let said =
+            self.try_restore(name, options).result().unwrap_or_else(|said| panic!("the restore has failed: {said}"));
         self.start(&[name]);
         said
     }

@@ -5,13 +5,19 @@ use crate::kafka::{Client, Delivered, KafkaError, Verdict, Worker};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// A member of a share group that reads partition 0 of one topic from its start.
+/// A member of a share group that reads partition 0 of one topic.
 pub struct SharingMember(Arc<Mutex<Worker>>);
 
 impl Sim {
-    /// A member that uses one machine, and is named like it.
+    /// A member of a group with the default settings, which begins at the end. It uses one machine.
+    pub fn sharing_member_at_latest(&self, name: &str, group: &str, topic: &str) -> SharingMember {
+        SharingMember(Arc::new(Mutex::new(Worker::new(Client::new([name]), group, name, topic, &[]))))
+    }
+
+    /// A member that uses one machine, and is named like it. Its group is named like the topic, and begins at its
+    /// start.
     pub fn sharing_member(&self, name: &str, topic: &str) -> SharingMember {
-        let worker = Worker::new(Client::new([name]), name, topic, &[("share.auto.offset.reset", "earliest")]);
+        let worker = Worker::new(Client::new([name]), topic, name, topic, &[("share.auto.offset.reset", "earliest")]);
         SharingMember(Arc::new(Mutex::new(worker)))
     }
 

@@ -1,6 +1,7 @@
 //! Starts the workload that runs in the background of a scenario. [`Sim::settle`] ends it and judges it.
 
 use super::{Sim, organisation_of};
+use crate::kafka::Reset;
 use crate::system::Machine;
 use crate::workload::operators::{self, Act, Means, Operator};
 use crate::workload::{Activity, Flow, Pause, erasers, files, groups, writers};
@@ -62,7 +63,14 @@ impl Sim {
     pub fn add_group(&mut self, organisation: &str, topic: &str, group_type: GroupType, members: usize) {
         let flow = self.workload.flow(topic);
         let machines = self.machines_of(organisation);
-        self.run(groups::begin(self.workload.clone(), flow, machines, group_type, members));
+        self.run(groups::begin(self.workload.clone(), flow, machines, group_type, Reset::Earliest, members));
+    }
+
+    /// The same for a group of one member that begins at the end of the topic.
+    pub fn add_group_at_latest(&mut self, organisation: &str, topic: &str, group_type: GroupType) {
+        let flow = self.workload.flow(topic);
+        let machines = self.machines_of(organisation);
+        self.run(groups::begin(self.workload.clone(), flow, machines, group_type, Reset::Latest, 1));
     }
 
     /// Creates and shares a topic of files, sends the first file, and keeps changing files until the workload ends.

@@ -1,7 +1,7 @@
 //! Runs consumer groups and share groups that read topics while they are written, and notes what they receive and when.
 
 use super::{Flow, Workload, one_in};
-use crate::kafka::{Client, Consumed, Member, Protocol, Verdict, Worker};
+use crate::kafka::{Client, Consumed, Member, Protocol, Reset, Verdict, Worker};
 use crate::sim::organisation_of;
 use crate::system::{elapsed, random, trace};
 use std::sync::Arc;
@@ -26,23 +26,32 @@ pub async fn begin(
     flow: Arc<Flow>,
     mut machines: Vec<&'static str>,
     group_type: GroupType,
+    reset: Reset,
     members: usize,
 ) {
     let organisation = organisation_of(machines[0]);
     let (topic, index) = {
         let mut log = flow.log.lock();
-        log.groups.push(Group::new(organisation, group_type));
+        log.groups.push(match reset {
+            Reset::Earliest => Group::new(organisation, group_type),
+            Reset::Latest => Group::at_latest(organisation, group_type),
+        });
         (log.name_at(organisation), log.groups.len() - 1)
     };
     let notebook = Notebook { workload, flow, index };
     let protocol = if one_in(2) { Protocol::Classic } else { Protocol::Consumer };
+    let group = format!("group-{index}-of-{topic}");
+    let is_kept = |(name, _): &(&str, &str)| reset == Reset::Earliest || *name != "share.auto.offset.reset";
+    let settings = Vec::from_iter(SHARE_SETTINGS.into_iter().filter(is_kept));
     for number in 0..members {
         let client = Client::new(machines.iter().copied());
         let id = format!("member-{number}");
         match group_type {
-            GroupType::Share => tokio::spawn(work(notebook.clone(), Worker::new(client, &id, &topic, &SHARE_SETTINGS))),
+            GroupType::Share => {
+                tokio::spawn(work(notebook.clone(), Worker::new(client, &group, &id, &topic, &settings)))
+            }
             GroupType::Consumer => {
-                let member = Member::new(client, protocol, &format!("readers-of-{topic}"), &id, &topic);
+                let member = Member::new(client, protocol, reset, &group, &id, &topic);
                 tokio::spawn(consume(notebook.clone(), member))
             }
         };
@@ -63,8 +72,14 @@ async fn consume(notebook: Notebook, mut member: Member) {
         if is_idle && notebook.flow.is_deleted() {
             return;
         }
-        if !is_idle && one_in(3) {
+        let positions = member.positions();
+        let is_beginning =
+            positions.iter().any(|(partition, _)| notebook.with_group(|it| it.lacks_position(*partition)));
+        if is_beginning || !is_idle && one_in(3) {
             let committed = member.commit().await;
+            for (partition, offset) in positions.into_iter().filter(|_| committed.is_ok()) {
+                notebook.with_group(|group| group.note_position(partition, offset));
+            }
             trace::note(format_args!("a consumer of {} commits: {committed:?}", notebook.flow.topic.name));
         }
         if !is_idle && one_in(40) {
@@ -81,7 +96,11 @@ async fn work(notebook: Notebook, mut worker: Worker) {
         let asked_at = elapsed();
         // A fetch that fails has delivered nothing, and the verdict notices a group that gets no further.
         let delivered = worker.fetch(4).await.unwrap_or_default();
-        delivered.iter().for_each(|it| notebook.deliver(it.partition, &it.record, asked_at));
+        for it in &delivered {
+            // A share group's position is stored before it delivers its first record.
+            notebook.with_group(|group| group.note_position(it.partition, it.record.offset));
+            notebook.deliver(it.partition, &it.record, asked_at);
+        }
         sleep(random(|random| random.millis(100, 1_000))).await;
         for of_partition in delivered.chunk_by(|one, next| one.partition == next.partition) {
             let verdict = |count| if count == 1 && one_in(6) { Verdict::Release } else { Verdict::Accept };
@@ -104,6 +123,10 @@ impl Notebook {
         let name = self.flow.topic.name;
         trace::note(format_args!("a group at {} gets {name}/{partition} {number} at {offset}", group.organisation));
         group.deliver(Delivery { record: Seen { partition, offset, number }, asked_at, got_at: elapsed() });
+    }
+
+    fn with_group<T>(&self, use_it: impl FnOnce(&mut Group) -> T) -> T {
+        use_it(&mut self.flow.log.lock().groups[self.index])
     }
 
     fn is_judged(&self) -> bool {

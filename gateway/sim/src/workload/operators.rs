@@ -8,7 +8,7 @@
 use super::{Activity, Flow, RETRY_FOR, Workload, any_of, groups, one_in};
 use crate::command::{self, Echo};
 use crate::http;
-use crate::kafka::{Client, KafkaError, NewTopic};
+use crate::kafka::{Client, KafkaError, NewTopic, Reset};
 use crate::sim::organisation_of;
 use crate::system::{Machine, elapsed, random, trace};
 use kafka_protocol::ResponseError;
@@ -90,7 +90,7 @@ impl Operator {
         }
         self.workload.clone().begin(flow.clone()).await;
         let machines = self.machines_of(reader).iter().map(|machine| machine.name).collect();
-        groups::begin(self.workload.clone(), flow, machines, GroupType::Consumer, 1).await;
+        groups::begin(self.workload.clone(), flow, machines, GroupType::Consumer, Reset::Earliest, 1).await;
     }
 
     /// Draws a kind of act, and then one of the topics that allow it. `None` if none does.

@@ -18,6 +18,7 @@ mod evidence_retention;
 mod exporters;
 mod forgetting;
 mod former_readers;
+mod groups;
 mod guards;
 mod hidden;
 mod joining;
