@@ -140,7 +140,7 @@ impl Intake {
     fn reachable_takers(&self, acks: Acks) -> Result<Takers, KeepError> {
         let ledgers = &self.delivery.ledgers;
         let mut others = ledgers.copy_takers();
-        let needed = acks.nodes_needed(others.len() + 1);
+        let needed = acks.nodes_needed(ledgers.counted_nodes(&others));
         others.retain(|other| ledgers.is_reachable(*other));
         if others.len() + 1 < needed {
             return Err(KeepError::TooFewCopies);

@@ -304,11 +304,22 @@ impl Node {
         self.0.network.organisation_size()
     }
 
-    /// Whether most of the organisation ledger's voters respond. A node that has never run is no voter yet.
+    /// The voters of the organisation ledger, as far as this node knows. A node that has never run is no voter yet.
+    pub fn organisation_voters(&self) -> BTreeSet<NodeId> {
+        let voters = self.0.groups.organisation.members().into_iter();
+        voters.filter_map(|id| u32::try_from(id).ok()).map(NodeId).collect()
+    }
+
+    /// Whether most of the organisation ledger's voters respond.
     pub fn reaches_organisation_majority(&self) -> bool {
-        let voters = self.0.groups.organisation.members();
-        let responding = voters.iter().filter(|id| u32::try_from(**id).is_ok_and(|id| self.responds(NodeId(id))));
-        voters.is_empty() || 2 * responding.count() > voters.len()
+        self.is_organisation_majority(|voter| self.responds(voter))
+    }
+
+    /// Whether `is_among` accepts most of the organisation ledger's voters. Use this, and not the organisation's size,
+    /// which includes new nodes that have never run.
+    pub fn is_organisation_majority(&self, is_among: impl Fn(NodeId) -> bool) -> bool {
+        let voters = self.organisation_voters();
+        voters.is_empty() || 2 * voters.iter().filter(|voter| is_among(**voter)).count() > voters.len()
     }
 
     /// Watches the leader and term of the organisation ledger's Raft group.

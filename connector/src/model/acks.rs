@@ -27,8 +27,8 @@ pub enum Acks {
 }
 
 impl Acks {
-    /// Returns how many nodes must have a batch, in an organisation with `nodes` nodes that store payloads. With two
-    /// nodes one is enough, because the failure of either would otherwise stop all writes.
+    /// Returns how many nodes must have a batch, in an organisation with `nodes` nodes that count for copies. With
+    /// two nodes one is enough, because the failure of either would otherwise stop all writes.
     pub fn nodes_needed(self, nodes: usize) -> usize {
         match self {
             Acks::All(min) if nodes > 2 => (nodes / 2 + 1).max(if usize::from(min) <= nodes { min.into() } else { 0 }),

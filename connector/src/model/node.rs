@@ -121,6 +121,12 @@ pub trait NodeLedgers: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Returns how many nodes count for the majority of copies, among this one and these
+    /// [takers](Self::copy_takers). A new node takes copies before it counts.
+    fn counted_nodes(&self, takers: &[NodeId]) -> usize {
+        1 + takers.len()
+    }
+
     /// Whether a node is known to run release 0.2 or earlier, which accepts only batches without labels.
     fn lacks_labels(&self, _node: NodeId) -> bool {
         false

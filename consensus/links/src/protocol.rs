@@ -120,6 +120,8 @@ pub enum Service {
     ShareGroups = 58,
     /// A former reader's signature for batches that it got while it could read.
     LateReceipt = 64,
+    /// Whether the node has caught up since it joined, for others of its organisation.
+    CaughtUp = 77,
 }
 
 /// What a call can tell a hidden member about others.
@@ -144,6 +146,7 @@ impl Service {
             | Service::Erased
             | Service::Detector
             | Service::Proposals
+            | Service::CaughtUp
             | Service::Folders
             | Service::ShareGroups
             | Service::Stranded
@@ -198,6 +201,7 @@ impl Service {
             | Service::Erased
             | Service::Detector
             | Service::Proposals
+            | Service::CaughtUp
             | Service::Folders
             | Service::ShareGroups
             | Service::Stranded
@@ -250,6 +254,7 @@ impl Service {
             | Service::Branch
             | Service::Reclaim
             | Service::Proposals
+            | Service::CaughtUp
             | Service::NetworkChange
             | Service::Holdings
             | Service::Folders

@@ -60,6 +60,7 @@
 //! | [`branch_points`] | where ledgers have gone on with another history, and which of our cursors have gone back there |
 //! | [`branches`] | blocks that a takeover has left out: keeping them, and following the takeover |
 //! | [`siblings`] | which of the organisation's other nodes take copies |
+//! | `newcomers` | how many of them count for the majority of copies |
 //! | [`health`] | whether the node is ready, its peers and their clocks, which replicas are in sync |
 //! | [`listener`], [`introduction`] | the addresses at which clients reach the organisation's gateways |
 //! | [`coordination`] | which node coordinates for the organisation |
@@ -102,6 +103,7 @@ pub mod lookup;
 #[doc(hidden)]
 pub mod misbehave;
 pub mod names;
+mod newcomers;
 mod newest;
 pub mod own_batches;
 pub mod participation;

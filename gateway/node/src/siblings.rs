@@ -1,5 +1,6 @@
 //! Says which of the organisation's other nodes store payloads, and whether their releases take copies.
 
+use crate::newcomers::Newcomers;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,6 +36,7 @@ pub struct CopyRule {
     /// The marker file, and whether it exists. It is needed because after a restart we do not know the release of a
     /// node that is down.
     file: Arc<(PathBuf, AtomicBool)>,
+    newcomers: Newcomers,
 }
 
 impl CopyRule {
@@ -42,7 +44,7 @@ impl CopyRule {
     pub fn new(node: Node, dir: &Path) -> Self {
         let file = dir.join(UPGRADED_FILE);
         let exists = AtomicBool::new(file.exists());
-        CopyRule { node, file: Arc::new((file, exists)) }
+        CopyRule { node, file: Arc::new((file, exists)), newcomers: Newcomers::default() }
     }
 
     /// Whether the rule has begun.
@@ -69,8 +71,18 @@ impl CopyRule {
         exists.load(Ordering::Relaxed) || 2 * upgraded > 1 + others().count()
     }
 
-    /// Writes the file as soon as all nodes are upgraded, even if nobody produces. Never returns.
+    /// Returns how many nodes count for the majority of copies, among this one and the other nodes that take them.
+    pub fn counted_nodes(&self, takers: &[NodeId]) -> usize {
+        if takers.is_empty() { 1 } else { self.newcomers.count(&self.node, takers) }
+    }
+
+    /// Keeps track of the other nodes' releases, and of which of them are new. Never returns.
     pub async fn run(self) {
+        tokio::join!(self.run_upgrades(), self.newcomers.run(&self.node, || connectors(&self.node)));
+    }
+
+    /// Writes the file as soon as all nodes are upgraded, even if nobody produces. Never returns.
+    async fn run_upgrades(&self) {
         let mut releases = self.node.links().about_changed();
         loop {
             self.is_in_force();

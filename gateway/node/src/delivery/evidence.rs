@@ -123,6 +123,10 @@ impl NodeLedgers for EvidenceLedgers {
         if others.is_empty() || self.1.is_in_force() { others } else { Vec::new() }
     }
 
+    fn counted_nodes(&self, takers: &[NodeId]) -> usize {
+        self.1.counted_nodes(takers)
+    }
+
     fn lacks_labels(&self, node: NodeId) -> bool {
         siblings::is_outdated(&self.0, node)
     }

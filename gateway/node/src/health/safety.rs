@@ -4,10 +4,8 @@ use waybill_consensus::node::Node;
 use waybill_types::LedgerId;
 
 use super::problem::some_of;
+use crate::newcomers::COPYING_NODES_MIN;
 use waybill_types::plural::count;
-
-/// From this many nodes that store payloads on, `acks=all` waits for two disks.
-const COPYING_NODES_MIN: usize = 3;
 
 /// Describes the cost in words that continue the sentence "The loss of one disk would cost".
 pub fn cost_of_a_lost_disk(node: &Node, has_backup: bool) -> String {

@@ -98,7 +98,10 @@ impl<'a> Placer<'a> {
             nodes.first().and_then(|node| system.org_of(*node)).map(|org| rank(topic, org))
         });
         match (orderer, topic.visibility()) {
-            (Orderer::Owner, _) => organisations.truncate(1),
+            (Orderer::Owner, _) => {
+                organisations.truncate(1);
+                organisations.iter_mut().for_each(|nodes| leave_out_absent(ledgers, nodes, factor));
+            }
             (Orderer::Network, Visibility::Parties) => organisations.truncate(factor),
             (Orderer::Network, Visibility::Network) => {}
         }
@@ -113,6 +116,16 @@ impl<'a> Placer<'a> {
         replace_slow(self.load, &self.organisations, &mut nodes);
         order_primaries(self.load, ledger, &mut nodes, usize::from(self.organisations.len() > 1));
         nodes
+    }
+}
+
+/// Leaves out those of our nodes that are down, as long as `factor` nodes are left. During a replacement both the old
+/// node and the new one may be down, and a partition with replicas on both could not be written.
+fn leave_out_absent(ledgers: &Ledgers, nodes: &mut Vec<NodeId>, factor: usize) {
+    while nodes.len() > factor
+        && let Some(absent) = nodes.iter().position(|node| !ledgers.consensus.responds(*node))
+    {
+        nodes.remove(absent);
     }
 }
 

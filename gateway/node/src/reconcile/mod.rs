@@ -229,6 +229,7 @@ impl Reconciler {
         let Some(this) = reconciler else { return };
         erasures::answer_siblings(this);
         only_copies::answer_others(this);
+        status::answer_siblings(this);
         tasks.restarting(TASK, this.clone(), Self::run);
         tasks.restarting("former-ledgers", this.clone(), former::run);
         tasks.restarting("scrub", this.clone(), scrub::run);

@@ -6,7 +6,7 @@ use super::Reconciler;
 use super::lane::{Lane, OpenReason};
 use crate::policy::settings::min_insync;
 use crate::wanted::Origin;
-use crate::{newest, siblings};
+use crate::{newcomers, newest, siblings};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -251,6 +251,12 @@ fn awaited_before(end: Offset, lane: Option<&Lane>, next: Offset) -> u64 {
     let ranges =
         runs.map(|run| run.offsets.clone()).chain(lane.and_then(Lane::fresh)).chain(std::iter::once(next..end));
     ranges.map(|range| (range.end.min(end) - range.start).max(0).unsigned_abs()).sum()
+}
+
+/// Tells the organisation's other nodes, when they ask, whether [`await_payloads`] has returned.
+pub(super) fn answer_siblings(reconciler: &Arc<Reconciler>) {
+    let ours = reconciler.clone();
+    newcomers::answer_siblings(&reconciler.node, move || ours.status.lock().copying.is_none());
 }
 
 /// Returns when a new node has all that its organisation had sent and received at its start, as far as that can be had

@@ -81,7 +81,7 @@ async fn next_due(ledgers: &Ledgers, name: &str) -> Offset {
             (webhook.nodes.intersection(&there).next() == Some(&ledgers.node)).then_some(webhook.next)
         });
         // A node that is cut off from the majority must not deliver, because another node has taken its place.
-        if let Some(next) = due.filter(|_| 2 * there.len() > ledgers.consensus.organisation_size()) {
+        if let Some(next) = due.filter(|_| ledgers.consensus.is_organisation_majority(|voter| there.contains(&voter))) {
             return next;
         }
         tokio::select! {

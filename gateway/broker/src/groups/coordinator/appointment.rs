@@ -38,7 +38,7 @@ pub(super) async fn run(
     loop {
         let there = siblings.borrow_and_update().clone();
         // A node that is cut off from the majority may have been replaced without knowing.
-        let in_contact = 2 * there.there.len() > node.organisation_size();
+        let in_contact = node.is_organisation_majority(|voter| there.there.contains(&voter));
         if former.is_none() && node.organisation_barrier(RETRY_PAUSE).await.is_ok() {
             // An appointment from before our restart is void, since some of that run's writes may still be in flight.
             former = Some(node.organisation().coordinator().map_or(0, |appointed| appointed.epoch));
