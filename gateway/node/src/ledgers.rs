@@ -126,6 +126,9 @@ impl Ledgers {
 
     /// The organisation's live gateways, with their addresses for a client of this listener, sorted by id.
     pub fn gateways(&self, listener: &Listener) -> Vec<(NodeId, Address)> {
+        if let Some(staying) = self.gateways_after_dismissal(listener) {
+            return staying;
+        }
         let serving = self.consensus.siblings().borrow().serving.clone();
         introduction::gateways(&self.consensus, self.node, listener, |node| serving.contains(node))
     }
@@ -133,6 +136,9 @@ impl Ledgers {
     /// Like `gateways`, but includes those that may be restarting, as Kafka does. librdkafka discards a broker that is
     /// not listed, and if that was its group's coordinator, `send_offsets_to_transaction` waits for it forever.
     pub fn brokers(&self, listener: &Listener) -> Vec<(NodeId, Address)> {
+        if let Some(staying) = self.gateways_after_dismissal(listener) {
+            return staying;
+        }
         let gone = self.consensus.siblings().borrow().gone.clone();
         let system = self.system();
         let is_ours = |node: &NodeId| system.roster().nodes_of(&self.org).iter().any(|ours| ours.id == *node);
@@ -141,6 +147,19 @@ impl Ledgers {
         // A node that has just joined can be serving before our copy of the system ledger has it.
         brokers.extend(self.gateways(listener).into_iter().filter(|(node, _)| *node != self.node && !is_ours(node)));
         brokers
+    }
+
+    /// If this node has been dismissed, returns the organisation's remaining gateways. It can no longer ask which of
+    /// them are live, and a client that it told only of itself would never find them.
+    fn gateways_after_dismissal(&self, listener: &Listener) -> Option<Vec<(NodeId, Address)>> {
+        let roster = self.consensus.roster();
+        if roster.member(self.node).is_some() {
+            return None;
+        }
+        let stays = |node: &NodeId| roster.member(*node).is_some();
+        let mut staying = introduction::gateways(&self.consensus, self.node, listener, stays);
+        staying.retain(|(node, _)| stays(node));
+        (!staying.is_empty()).then_some(staying)
     }
 
     /// The gateway that clients should use for a ledger: the assigned one, or else the first in order of preference.
