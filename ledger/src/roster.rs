@@ -190,6 +190,11 @@ impl Roster {
         self.part(org).is_some_and(|part| part.org.root_key == root)
     }
 
+    /// The root key of an organisation that is in the network, or ever was. Its name stays reserved for that root.
+    pub fn last_root(&self, org: &OrgId) -> Option<PublicKey> {
+        self.parts.get(org).map(|part| part.org.root_key)
+    }
+
     /// The organisations of the core, in ascending order.
     pub fn core(&self) -> impl Iterator<Item = &OrgId> {
         self.core.iter()

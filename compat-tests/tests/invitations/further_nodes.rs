@@ -1,8 +1,10 @@
 //! Tests that an organisation's second and third nodes join by invitation too, without its root being moved.
 
+use rdkafka::producer::Producer;
 use waybill_compat_tests::companies::Machine;
-use waybill_compat_tests::librdkafka::{produce_texts, read_all, texts};
+use waybill_compat_tests::librdkafka::{create_topic_on, produce_texts, producer, read_all, send, text, texts};
 use waybill_compat_tests::turn;
+use waybill_compat_tests::wait::{LIMIT, eventually};
 
 #[test]
 fn an_organisation_grows_to_three_nodes_and_removes_one() {
@@ -40,6 +42,49 @@ fn an_organisation_grows_to_three_nodes_and_removes_one() {
     globex.refuses(&format!("remove acme {number}"), "only acme itself removes");
     assert!(first.says(&format!("remove acme {number}")).contains("It is in force."));
     assert_eq!(named(), 2);
+}
+
+#[test]
+#[ignore = "slow: takes several processor seconds"]
+fn a_producer_goes_on_while_a_killed_node_and_then_its_running_leader_are_replaced() {
+    let _turn = turn::take();
+    let first = Machine::founder("acme");
+    let [second, mut third] = [(); 2].map(|()| Machine::guest(&first.invite("acme"), true));
+    let [running, killed] = [&second, &third].map(|machine| machine.status()["node"].as_i64().expect("a number"));
+    create_topic_on(&first.kafka(), "orders", &[running as i32], &[]).expect("a new topic");
+    // The producer knows of the other nodes only from the one that is dismissed in the end.
+    let producer = producer(&second.kafka(), &[("enable.idempotence", "true")]);
+    let mut sent = Vec::new();
+    let mut write = || {
+        let value = format!("order {}", sent.len());
+        send(&producer, "orders", sent.len(), &text(&value));
+        producer.flush(LIMIT).expect("an acknowledgement");
+        sent.push(value);
+    };
+    write();
+
+    eventually("the system ledger can lose a replica", LIMIT, || {
+        let rules: serde_json::Value = serde_json::from_str(&first.says("network rules --json")).expect("JSON");
+        let mut nodes = rules["nodes"].as_array().expect("a list of nodes").iter();
+        nodes.all(|node| node["orders_system_ledger"] == true).then_some(())
+    });
+    third.kill();
+    let code = first.invite(&format!("acme --replace {killed}"));
+    let mut fourth = Machine::default();
+    fourth.says(&format!("join {code} {}", fourth.flags(true)));
+    write();
+    fourth.start();
+
+    let fifth = Machine::guest(&first.invite(&format!("acme --replace {running}")), true);
+    eventually("both old nodes are dismissed", LIMIT, || {
+        write();
+        let status = first.status();
+        let mut links = status["links"].as_array().expect("a list of links").iter();
+        links.all(|link| link["node"] != running && link["node"] != killed).then_some(())
+    });
+    write();
+    assert_eq!(producer.context().failures(), []);
+    assert_eq!(texts(&read_all(&fifth.kafka(), "orders", &[0], sent.len())), sent);
 }
 
 #[test]

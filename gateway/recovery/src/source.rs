@@ -16,7 +16,7 @@ use waybill_ledger::keyring::Keyring;
 use waybill_ledger::witness::Countersigned;
 use waybill_node::backup::{Completed, EXTRACT_FILE, Index, Piece, REMOVAL_FILE, Signed, State};
 use waybill_node::wanted::Origin;
-use waybill_setup::credentials::Root;
+use waybill_setup::credentials::{IF_THE_ROOT_IS_LOST, Root};
 use waybill_storage::text_file;
 use waybill_types::calendar::utc;
 use waybill_types::{Codec, LedgerId, NetworkChange, NodeEntry, NodeId, OrgId, Rules};
@@ -66,7 +66,8 @@ impl Source {
             let org = &index.org;
             let remedy = "give --root the one that it had when the backup was taken";
             return Err(format!(
-                "{backup_files} is a backup of {org}, and is not encrypted to this root of {}: {remedy}",
+                "{backup_files} is a backup of {org}, and is not encrypted to this root of {}: {remedy}. \
+                 {IF_THE_ROOT_IS_LOST}",
                 ours.id
             )
             .into());

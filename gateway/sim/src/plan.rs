@@ -74,7 +74,7 @@ enum Fault {
     SlowDisk(&'static str, Duration, Duration),
     /// An orderly stop, until tombstones and retention have expired. A topic is erased from and deleted meanwhile.
     Absence(Vec<&'static str>, Duration),
-    /// One of three nodes is replaced by an empty one.
+    /// One of three nodes is replaced by an empty one, with `waybill invite --replace`. Writes must go on meanwhile.
     LostDisk(&'static str),
     /// A trader's only node is replaced from a backup. Erasures and compaction have gone on since that was taken.
     Restore(&'static str),

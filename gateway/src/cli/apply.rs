@@ -128,7 +128,7 @@ async fn carry_out(plan: &Plan, address: &Target, node: &NodeArguments, out: &Ou
         }
     };
     for org in &plan.invite {
-        match inviting.issue(org.clone(), Role::Member, None).await {
+        match inviting.issue(org.clone(), Role::Member, None, None).await {
             Ok((draft, _)) => {
                 say!(out, "invite {org}: {} (words: {})", draft.code, draft.words);
                 out.push("changes", format!("invite {org}").into());

@@ -25,7 +25,7 @@ use waybill_ledger::genesis::{Agreement, parse_changes};
 use waybill_ledger::roster::{ChangeError, Roster};
 use waybill_node::joining::Approval;
 use waybill_setup::config::ProcessConfig;
-use waybill_setup::credentials::{CredentialsError, NodeKeys, Root};
+use waybill_setup::credentials::{CredentialsError, IF_THE_ROOT_IS_LOST, NodeKeys, Root};
 use waybill_setup::directory::{Listening, node_address};
 use waybill_tasks::Runtime;
 use waybill_types::network::Role;
@@ -56,6 +56,9 @@ pub(super) struct ApproveArguments {
     /// Refuse the change instead, or withdraw it if you have proposed it.
     #[arg(long, conflicts_with = "root")]
     decline: bool,
+    /// Dismiss a node of yours even if it has the only copy of some batches.
+    #[arg(long, conflicts_with = "decline")]
+    force: bool,
     #[command(flatten)]
     signing: Signing,
 }
@@ -98,7 +101,7 @@ pub(super) struct AddressArguments {
 
 /// Signs or declines a pending change.
 pub(super) fn approve(
-    ApproveArguments { org, words: typed, decline, signing }: ApproveArguments,
+    ApproveArguments { org, words: typed, decline, force, signing }: ApproveArguments,
     out: &Output,
 ) -> Result<(), CliError> {
     let org = organisation(&org)?;
@@ -139,7 +142,7 @@ pub(super) fn approve(
     context.warn_of_unpulled(&change.part, out);
     let approval = context.root(&signing)?.approve(roster, &change, admission.as_ref().map(|it| &it.0));
     let Approval { consent, certificate } = approval?;
-    let command = ProposalCommand::Approve { id, consent: Hex(consent), certificate: certificate.map(Hex) };
+    let command = ProposalCommand::Approve { id, consent: Hex(consent), certificate: certificate.map(Hex), force };
     context.post(&format!("Approved: {what}.\nIts words: {}", words(network, &change)), &command, out)
 }
 
@@ -304,7 +307,7 @@ impl NetworkChangeContext {
     pub fn root(&self, signing: &Signing) -> Result<Root, CliError> {
         let offline = || {
             CliError::Usage(format!(
-                "this needs the root of {}, which is not here: name its directory with --root",
+                "this needs the root of {}, which is not here: name its directory with --root. {IF_THE_ROOT_IS_LOST}",
                 self.org
             ))
         };

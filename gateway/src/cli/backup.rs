@@ -14,7 +14,7 @@ use std::time::Duration;
 use waybill_admin::operations::backups::{BackedUp, Confirming, TakeBackup};
 use waybill_node::backup::Frame;
 use waybill_recovery::{BackupFiles, Restore, Updated};
-use waybill_setup::credentials::NodeKeys;
+use waybill_setup::credentials::{IF_THE_ROOT_IS_LOST, NodeKeys};
 use waybill_setup::directory::{Listening, NodeDir};
 use waybill_types::NodeId;
 use waybill_types::calendar::utc;
@@ -41,7 +41,7 @@ pub(super) struct BackupArguments {
 #[derive(Debug, clap::Args)]
 pub(super) struct RestoreArguments {
     /// The folder or bucket that `waybill backup` was given.
-    #[arg(value_name = "SOURCE", required_unless_present = "confirm", requires = "root")]
+    #[arg(value_name = "SOURCE", required_unless_present = "confirm")]
     source: Option<String>,
     /// The directory of the organisation's root.
     #[arg(long, value_name = "DIR")]
@@ -170,11 +170,16 @@ pub(super) fn back_up(arguments: &BackupArguments, out: &Output) -> Result<(), C
 }
 
 pub(super) fn restore(arguments: RestoreArguments, out: &Output) -> Result<(), CliError> {
-    let (Some(source), Some(root)) = (&arguments.source, arguments.root) else {
+    let Some(source) = &arguments.source else {
         let address = arguments.node.address(Preferred::Trader)?;
         say!(out, "{}", super::runtime()?.block_on(send(&address, &Confirming {}))?);
         return Ok(());
     };
+    let root = arguments.root.ok_or_else(|| {
+        CliError::Usage(format!(
+            "only the root can read a backup: name its directory with --root. {IF_THE_ROOT_IS_LOST}"
+        ))
+    })?;
     if arguments.node.login.is_given() {
         return Err(CliError::usage("a restore makes the new node on this machine, and needs no login: leave it out"));
     }

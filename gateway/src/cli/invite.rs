@@ -11,10 +11,11 @@ use waybill_admin::wire::Hex;
 use waybill_consensus::wall_ms;
 use waybill_identity::Identity;
 use waybill_identity::invitation::VALID_MS_MAX;
-use waybill_setup::credentials::NodeKeys;
-use waybill_types::OrgId;
+use waybill_node::joining::Replacement;
+use waybill_setup::credentials::{IF_THE_ROOT_IS_LOST, NodeKeys};
 use waybill_types::calendar::{parse_utc, utc};
 use waybill_types::network::Role;
+use waybill_types::{NodeId, OrgId};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -26,14 +27,22 @@ pub(super) struct Arguments {
     /// Let the code expire sooner than in a week: 2027-01-31T12:00Z. A date means 00:00 UTC, so it leaves that day out.
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Withdraw the invitation, unless the organisation has joined.
-    #[arg(long, conflicts_with_all = ["core", "until"])]
+    /// With your own name: the new node replaces this one, which is dismissed at the join if it is down, and otherwise
+    /// once the new node has caught up.
+    #[arg(long, value_name = "NODE", conflicts_with = "core")]
+    replace: Option<u32>,
+    /// Replace a node that is down even if it has the only copy of some batches, or sequences partitions alone.
+    #[arg(long, requires = "replace")]
+    force: bool,
+    /// Withdraw the invitation, unless the organisation has joined. With your own name, this also ends a replacement.
+    #[arg(long, conflicts_with_all = ["core", "until", "replace"])]
     withdraw: bool,
     #[command(flatten)]
     node: NodeArguments,
 }
 
-pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments, out: &Output) -> Result<(), CliError> {
+pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
+    let Arguments { org, core, until, replace, force, withdraw, node } = arguments;
     let org = organisation(&org)?;
     let runtime = runtime()?;
     if withdraw {
@@ -44,7 +53,8 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments, out
     super::dates::remark_on_until(until.as_deref());
     let expires_ms = until.map(expiry).transpose()?;
     let inviting = runtime.block_on(Inviting::begin(&node))?;
-    let issuing = inviting.issue(org, if core { Role::Core } else { Role::Member }, expires_ms);
+    let replacement = replace.map(|old| Replacement { old: NodeId(old), is_forced: force });
+    let issuing = inviting.issue(org, if core { Role::Core } else { Role::Member }, expires_ms, replacement);
     let (Draft { code, invitation, words, command: join }, note) = runtime.block_on(issuing)?;
     out.say(&code)?;
     out.fields(json!({
@@ -53,8 +63,8 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments, out
         "expires": utc(invitation.expires_ms),
         "words": words,
     }));
-    let guest =
-        if invitation.org == inviting.inviter.node.0.org { "the new node's machine" } else { invitation.org.as_str() };
+    let is_ours = invitation.org == inviting.inviter.node.0.org;
+    let guest = if is_ours { "the new node's machine" } else { invitation.org.as_str() };
     remark(&format!(
         "\nAnyone with this code can join as {}, once, until {}. Send it to {guest}, to run:\n  \
          {join}\nThat prints the same words as here, unless the code was replaced on its way:\n  {words}\n{note}",
@@ -65,6 +75,9 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments, out
         remark("A login cannot sign for the root, so the guest will wait for your `waybill approve`.");
     } else if node.has_root_offline() {
         remark("The root is not on this machine, so the guest will wait for your `waybill approve --root DIR`.");
+        if is_ours {
+            remark(&format!("{IF_THE_ROOT_IS_LOST}."));
+        }
     }
     Ok(())
 }
@@ -93,12 +106,21 @@ impl Inviting {
     }
 
     /// Makes a code that lasts until `expires_ms`, or for a week. Returns it with the node's note for the operator.
-    pub async fn issue(&self, org: OrgId, role: Role, expires_ms: Option<u64>) -> Result<(Draft, String), CliError> {
+    pub async fn issue(
+        &self,
+        org: OrgId,
+        role: Role,
+        expires_ms: Option<u64>,
+        replacement: Option<Replacement>,
+    ) -> Result<(Draft, String), CliError> {
         let draft = self.inviter.draft(org, role, expires_ms.unwrap_or_else(|| wall_ms() + VALID_MS_MAX))?;
-        let sign = |identity: &Identity| Hex(identity.sign_as(&self.inviter.node.0.key, &draft.invitation.signed().0));
-        let command = InvitationCommand::Issue {
-            invitation: Hex(draft.invitation.clone()),
-            signature: self.identity.as_ref().map(sign),
+        let signed = replacement.map_or_else(|| draft.invitation.signed(), |it| it.signed(&draft.invitation));
+        let sign = |identity: &Identity| Hex(identity.sign_as(&self.inviter.node.0.key, &signed.0));
+        let signature = self.identity.as_ref().map(sign);
+        let invitation = Hex(draft.invitation.clone());
+        let command = match replacement.map(Hex) {
+            Some(replacement) => InvitationCommand::Replace { invitation, replacement, signature },
+            None => InvitationCommand::Issue { invitation, signature },
         };
         Ok((draft, send(&self.address, &command).await?))
     }

@@ -2,6 +2,10 @@
 //!
 //! The command line or the web page generates the secret code. The command carries only the code's public key.
 
+mod replacing;
+
+pub use replacing::ReplaceError;
+
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Question, Request};
 use crate::reply::Refused;
 use crate::wire::Hex;
@@ -11,11 +15,11 @@ use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_identity::invitation::{Code, Invitation, Pin};
 use waybill_ledger::roster::{CORE_MAX, Roster};
-use waybill_node::joining::{CodeError, Issued, ProposalError, Usage};
+use waybill_node::joining::{CodeError, Issued, ProposalError, Replacement, Usage};
 use waybill_types::address::{CHOSEN_AT_START, to_dial};
 use waybill_types::calendar::utc;
 use waybill_types::network::Role;
-use waybill_types::{DecodeError, Digest, NetworkId, NodeEntry, NodeId, OrgId, Signature};
+use waybill_types::{DecodeError, Digest, NetworkId, NodeEntry, NodeId, OrgId, PublicKey, Signature};
 
 /// Asks for what the command line must know of the node to make a code.
 #[derive(Clone, Debug)]
@@ -90,7 +94,17 @@ pub enum InvitationCommand {
         /// never stands in for the root, so the guest must then wait for `waybill approve`.
         signature: Option<Hex<Signature>>,
     },
-    /// Take back the codes for an organisation, and its application if that still waits for approval.
+    /// Make a code valid with which a further node of ours replaces another.
+    Replace {
+        /// The invitation that the code redeems.
+        invitation: Hex<Invitation>,
+        /// The node that is replaced.
+        replacement: Hex<Replacement>,
+        /// As for `Issue`, but over [`Replacement::signed`].
+        signature: Option<Hex<Signature>>,
+    },
+    /// Take back the codes for an organisation, and its application if that still waits for approval. For our own
+    /// organisation, this also ends the replacements of nodes.
     Withdraw {
         /// The organisation that was invited.
         organisation: String,
@@ -113,8 +127,11 @@ pub enum InvitationError {
     #[error("these are not the keys of node {0} of {1}: check --dir")]
     WrongKeys(NodeId, OrgId),
     /// The guest needs no invitation.
-    #[error("{0} is in the network already. It must invite its own additional nodes")]
-    AlreadyMember(OrgId),
+    #[error("{0} is in the network already. It must invite its own additional nodes, and restore lost ones. {1}")]
+    AlreadyMember(OrgId, String),
+    /// The node that the operator has named cannot be replaced.
+    #[error(transparent)]
+    Replace(#[from] ReplaceError),
     /// The guest has used an earlier code.
     #[error("{0} has asked to join already, and waits for approval: see `waybill status`")]
     AlreadyApplied(OrgId),
@@ -168,24 +185,35 @@ impl AdminCommand for InvitationCommand {
     type Error = InvitationError;
 
     fn change(&self, _: &Broker) -> Option<Change> {
+        let issued = |Invitation { org, role, expires_ms, .. }: &Invitation| {
+            let change = Change::new("invitation", "issue", org.as_str());
+            change.with("role", role.to_string()).with("until", utc(*expires_ms))
+        };
         Some(match self {
-            Self::Issue { invitation: Hex(Invitation { org, role, expires_ms, .. }), .. } => {
-                let change = Change::new("invitation", "issue", org.as_str());
-                change.with("role", role.to_string()).with("until", utc(*expires_ms))
+            Self::Issue { invitation, .. } => issued(&invitation.0),
+            Self::Replace { invitation, replacement: Hex(replacement), .. } => {
+                issued(&invitation.0).with("replaces", replacement.old.0).with("force", replacement.is_forced)
             }
             Self::Withdraw { organisation } => Change::new("invitation", "withdraw", organisation),
         })
     }
 
     fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<Self::Error> {
-        Box::pin(async move { apply(&broker, &session, self) })
+        Box::pin(async move { apply(&broker, &session, self).await })
     }
 }
 
-fn apply(broker: &Broker, session: &Session, command: InvitationCommand) -> Result<String, InvitationError> {
+async fn apply(broker: &Broker, session: &Session, command: InvitationCommand) -> Result<String, InvitationError> {
     match command {
-        InvitationCommand::Issue { signature: None, .. } if session.is_operator() => Err(InvitationError::Unsigned),
+        InvitationCommand::Issue { signature: None, .. } | InvitationCommand::Replace { signature: None, .. }
+            if session.is_operator() =>
+        {
+            Err(InvitationError::Unsigned)
+        }
         InvitationCommand::Issue { invitation, signature } => issue(broker, invitation.0, signature.map(|it| it.0)),
+        InvitationCommand::Replace { invitation, replacement, signature } => {
+            replacing::issue(broker, invitation.0, signature.map(|it| it.0), replacement.0).await
+        }
         InvitationCommand::Withdraw { organisation } => {
             let org =
                 OrgId::new(&organisation).map_err(|error| InvitationError::InvalidOrganisation(organisation, error))?;
@@ -196,27 +224,63 @@ fn apply(broker: &Broker, session: &Session, command: InvitationCommand) -> Resu
 
 /// Issues an invitation, and returns remarks for the operator to read along with the code.
 fn issue(broker: &Broker, invitation: Invitation, signature: Option<Signature>) -> Result<String, InvitationError> {
-    let ledgers = &broker.ledgers;
+    check_issuer(broker, &invitation.signed(), signature)?;
     let roster = broker.ledgers.consensus.roster();
     let org = invitation.org.clone();
-    let key = roster.member(ledgers.node).ok_or(InvitationError::NodeLeft)?.key;
-    let is_signed = signature.is_some();
-    if signature.is_some_and(|signature| !key.verifies(&invitation.signed().0, &signature)) {
+    let mut remarks = Vec::new();
+    if org == broker.ledgers.org {
+        remarks = replacing::suggest(broker);
+    } else {
+        check_newcomer(broker, &roster, &invitation)?;
+        if roster.has_known(&org) {
+            let advice = if_its_root_is_lost(broker, &org);
+            remarks.push(format!("{org} was removed, so this code WORKS ONLY WITH ITS ROOT. {advice}."));
+        }
+        remarks.push(what_it_will_see(broker, &invitation));
+    }
+    let has_replaced = make_valid(broker, invitation, signature.is_some())?;
+    remarks.extend(has_replaced.then(|| format!("The earlier code for {org} is withdrawn.")));
+    Ok(remarks.join("\n"))
+}
+
+/// Checks that this node may invite, and that a signature, if there is one, is its own.
+fn check_issuer(broker: &Broker, signed: &Digest, signature: Option<Signature>) -> Result<(), InvitationError> {
+    let ledgers = &broker.ledgers;
+    let key = own_key(broker)?;
+    if signature.is_some_and(|signature| !key.verifies(&signed.0, &signature)) {
         return Err(InvitationError::WrongKeys(ledgers.node, ledgers.org.clone()));
     }
     // A node that has just started may not have executed its genesis yet.
-    if !ledgers.system().rules().max(ledgers.consensus.global().genesis().rules).know_members() {
-        return Err(InvitationError::RulesTooOld);
-    }
-    let is_newcomer = org != ledgers.org;
-    if is_newcomer {
-        check_newcomer(broker, &roster, &invitation)?;
-    }
-    let pin = Pin::new(ledgers.consensus.network(), &key);
-    let outlook = is_newcomer.then(|| what_it_will_see(broker, &invitation));
-    let has_replaced = broker.invitations.issue(invitation, is_signed, &pin, is_newcomer, ledgers.now_ms())?;
-    let replaced = has_replaced.then(|| format!("The earlier code for {org} is withdrawn."));
-    Ok(Vec::from_iter(outlook.into_iter().chain(replaced)).join("\n"))
+    let rules = ledgers.system().rules().max(ledgers.consensus.global().genesis().rules);
+    if rules.know_members() { Ok(()) } else { Err(InvitationError::RulesTooOld) }
+}
+
+/// Makes a code valid. Returns whether that has withdrawn an earlier code for the same newcomer.
+fn make_valid(broker: &Broker, invitation: Invitation, is_signed: bool) -> Result<bool, InvitationError> {
+    let ledgers = &broker.ledgers;
+    let pin = Pin::new(ledgers.consensus.network(), &own_key(broker)?);
+    let is_newcomer = invitation.org != ledgers.org;
+    Ok(broker.invitations.issue(invitation, is_signed, &pin, is_newcomer, ledgers.now_ms())?)
+}
+
+fn own_key(broker: &Broker) -> Result<PublicKey, InvitationError> {
+    let roster = broker.ledgers.consensus.roster();
+    Ok(roster.member(broker.ledgers.node).ok_or(InvitationError::NodeLeft)?.key)
+}
+
+/// Tells the inviter how to trade again with a partner that has lost its root. No node can know whether it has.
+fn if_its_root_is_lost(broker: &Broker, org: &OrgId) -> String {
+    let system = broker.ledgers.system();
+    // The parties of a topic see each other, former ones included, so the old topics cannot be granted again.
+    let sharing = if system.hides_members() { "new topics, since members are hidden" } else { "your topics again" };
+    let removal = match system.roster().part(org) {
+        Some(_) => format!(". Once you have pulled what it has sent, run `waybill remove {org}`"),
+        None => String::new(),
+    };
+    format!(
+        "If it has lost its root, it needs a new name: run for example `waybill invite {org}2`, grant that name \
+         {sharing}, and read its topics as `{org}2.TOPIC`{removal}"
+    )
 }
 
 fn what_it_will_see(broker: &Broker, Invitation { org, role, .. }: &Invitation) -> String {
@@ -241,7 +305,7 @@ fn check_newcomer(
         return Err(InvitationError::OnlyCore);
     }
     if roster.part(org).is_some() {
-        return Err(InvitationError::AlreadyMember(org.clone()));
+        return Err(InvitationError::AlreadyMember(org.clone(), if_its_root_is_lost(broker, org)));
     }
     if broker.proposals.pending().iter().any(|pending| pending.filed.proposal.subject() == org) {
         return Err(InvitationError::AlreadyApplied(org.clone()));
@@ -267,6 +331,11 @@ fn withdraw(broker: &Broker, org: &OrgId) -> Result<String, InvitationError> {
     let mut applied = proposals.pending();
     applied.retain(|pending| is_its(roster.to_sign(&pending.filed.proposal.change)));
     applied.iter().try_for_each(|pending| proposals.decline(&pending.filed.id))?;
+    let kept = if *org == ledgers.org { replacing::withdraw(broker)? } else { Vec::new() };
+    if !kept.is_empty() {
+        let kept = Vec::from_iter(kept.iter().map(ToString::to_string)).join(" and ");
+        return Ok(format!("The replacement of node {kept} is withdrawn. The new node has joined, and both stay."));
+    }
     match (withdrawn.is_empty(), applied.is_empty()) {
         (true, _) if roster.part(org).is_some() && *org != ledgers.org => {
             Err(InvitationError::AlreadyJoined(org.clone()))

@@ -70,6 +70,8 @@ pub enum Kind {
     TasksFailed,
     /// Too few of its organisation's nodes are up for `acks=all`.
     TooFewCopies,
+    /// One of its organisation's nodes is being replaced, and has not been dismissed yet.
+    Replacing,
     /// A store of payloads does not work.
     StoreFailing,
     /// The node lacks batches of its organisation, and the nodes or stores that may have them do not answer.
@@ -149,6 +151,11 @@ impl Problem {
              topics, receipts and backups"
         );
         Self::new(Kind::Removed, text)
+    }
+
+    /// Each sentence says what the replacement of one node waits for.
+    pub fn replacing(sentences: Vec<String>) -> Self {
+        Self::new(Kind::Replacing, some_of(sentences))
     }
 
     pub(super) fn audit_log_failing() -> Self {

@@ -1,6 +1,7 @@
 //! Tracks the invitation codes that this node has issued. The node keeps only their public keys.
 
 use super::file::{ListFile, SaveError};
+use super::replacements::Replacements;
 use parking_lot::Mutex;
 use std::path::Path;
 use waybill_identity::invitation::{Invitation, Pin, VALID_MS_MAX};
@@ -70,6 +71,8 @@ pub enum CodeError {
 
 /// The codes that this node has issued. Every change is on the disk before it takes effect.
 pub struct Invitations {
+    /// Which of the codes are for a node that replaces another.
+    pub replacements: Replacements,
     file: ListFile,
     issued: Mutex<Vec<Issued>>,
 }
@@ -78,7 +81,7 @@ impl Invitations {
     /// Loads the issued codes from a data directory.
     pub fn open(dir: &Path) -> Self {
         let file = ListFile(dir.join("invitations"));
-        Invitations { issued: Mutex::new(file.load()), file }
+        Invitations { replacements: Replacements::open(dir), issued: Mutex::new(file.load()), file }
     }
 
     /// Returns all issued codes, oldest first.

@@ -3,16 +3,22 @@
 //! | module | holds |
 //! |---|---|
 //! | `invitations` | the codes that this node has issued, and who has used them |
+//! | `replacements` | which of those codes are for a node that replaces another |
+//! | `dismissal` | whether the organisation can do without the replaced node |
 //! | `proposals` | the changes of the network that wait for signatures |
 //! | `spreading` | passing proposals on to other nodes, and submitting signed ones to the system ledger |
-//! | `file` | how the lists of invitations and proposals are stored |
+//! | `file` | how these lists are stored |
 
+mod dismissal;
 mod file;
 mod invitations;
 mod proposals;
+mod replacements;
 mod spreading;
 
+pub use dismissal::{StillNeeded, check_dispensable, dismissal_of, hand_over};
 pub use file::SaveError;
 pub use invitations::{CodeError, Invitations, Issued, Usage};
 pub use proposals::{Approval, Pending, ProposalError, Proposals};
+pub use replacements::{Replacement, Replacements};
 pub use spreading::{OrderError, order, run};

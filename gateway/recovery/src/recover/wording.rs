@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use waybill_setup::credentials::IF_THE_ROOT_IS_LOST;
 use waybill_types::calendar::utc;
 use waybill_types::plural::{agreeing, count};
 
@@ -253,7 +254,12 @@ impl fmt::Display for Refusal {
                 f.write_str("--was-reset is for a stopped node: stop it, and run this on its machine")
             }
             Refusal::NoNodeNorBackup(dir) => {
-                write!(f, "{} has no node: name its directory with --dir, or its backup with --backup", dir.display())
+                write!(
+                    f,
+                    "{} has no node: name its directory with --dir, or its backup with --backup. \
+                 {IF_THE_ROOT_IS_LOST}",
+                    dir.display()
+                )
             }
             Refusal::NewerBackupNotNamed => f.write_str(
                 "this node was reset, and the backup that has refused it has what it lacks: name that with --backup, \

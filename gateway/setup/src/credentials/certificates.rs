@@ -184,9 +184,11 @@ impl Certificates {
     fn warn(&self) -> Vec<String> {
         let sentence = |(of, expiry): (&str, u64)| {
             let (days, remedy) = match of {
-                "links" => {
-                    (WARNING_DAYS, "the node cannot renew it, so stop it, and run `waybill recover --yes --root DIR`")
-                }
+                "links" => (
+                    WARNING_DAYS,
+                    "the node cannot renew it, so stop it, and run `waybill recover --yes --root DIR`. If the root \
+                     is lost, join under a new name before then",
+                ),
                 _ if self.listeners.is_self_issued => {
                     (LISTENER_WARNING_DAYS, "the log says why ssl.issuer.location cannot be used")
                 }

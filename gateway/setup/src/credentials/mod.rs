@@ -40,6 +40,11 @@ use waybill_types::{NodeId, OrgId, PublicKey, Signature};
 /// which does not name its algorithm.
 static KEY_ALGORITHM: &rcgen::SignatureAlgorithm = &rcgen::PKCS_ECDSA_P256_SHA256;
 
+/// What every command adds when it needs a root that it cannot find.
+pub const IF_THE_ROOT_IS_LOST: &str = "If every copy of the root is lost, nobody can replace it or read the backups, \
+    and a node that still runs can trade only until its certificate expires. Ask another organisation of the core to \
+    invite you under a new name, and run `waybill join` with a new --dir";
+
 /// Why keys or certificates cannot be made or used.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
@@ -58,7 +63,7 @@ pub enum CredentialsError {
     #[error("{} has no keys of a node: name the right directory, or make them with `waybill node init`", .0.display())]
     NoKeys(PathBuf),
     /// A directory that should hold an organisation's root does not.
-    #[error("{} has no root of an organisation: give --root your copy of the first node's `root`, or the directory that `waybill org init` made", .0.display())]
+    #[error("{} has no root of an organisation: give --root your copy of the first node's `root`, or the directory that `waybill org init` made. {IF_THE_ROOT_IS_LOST}", .0.display())]
     NoRoot(PathBuf),
     /// A key file is damaged.
     #[error("{} is not a valid key: restore the file from its backup", .0.display())]

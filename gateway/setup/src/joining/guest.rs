@@ -4,7 +4,7 @@
 
 use super::wire::{self, INVITER_BYTES_MAX};
 use crate::config::Heritage;
-use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
+use crate::credentials::{CredentialsError, IF_THE_ROOT_IS_LOST, NodeKeys, Request, Root};
 use crate::directory::{Beginning, Further, Listening, NodeDir, Ports, SetupError};
 use std::convert::Infallible;
 use std::time::Duration;
@@ -18,13 +18,14 @@ use waybill_identity::invitation::{
 };
 use waybill_identity::proposal;
 use waybill_ledger::genesis::Agreement;
+use waybill_ledger::roster::Roster;
 use waybill_node::health::CLOCK_OFFSET_MS_MAX;
 use waybill_protocol::text::plain;
 use waybill_storage::files;
 use waybill_transport::{DialError, Route, TcpListener, TcpStream, dial};
 use waybill_types::address::{split_address, to_dial};
 use waybill_types::network::Role;
-use waybill_types::{Digest, NetworkId, NodeEntry, OrganisationNodes};
+use waybill_types::{Digest, NetworkId, NodeEntry, OrgId, OrganisationNodes};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(15);
 const TALK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -247,12 +248,8 @@ impl Guest {
             let reason = format!("{org}'s role is {role}, so others must reach this node: add --address HOST:PORT");
             return Err(JoinError::Refused(reason));
         }
-        if !is_further_node && roster.organisations_ever().any(|known| known == org) && !self.dir.root().exists() {
-            return Err(JoinError::Refused(format!(
-                "{org} has been in this network before, and only its root can bring it back: copy that to {}, or ask for an \
-                 invitation under another name",
-                self.dir.root().display()
-            )));
+        if !is_further_node && roster.has_known(org) {
+            self.check_former_root(roster, org)?;
         }
         let listens =
             self.checks_address && (self.has_public_address() || is_further_node && self.listening.address.is_some());
@@ -266,6 +263,21 @@ impl Guest {
             roster.change_with_role(OrganisationNodes { org: root.part().org.clone(), nodes: vec![node] }, role);
         root.consent(roster, &mut change);
         Ok(Application::Organisation { change, listens })
+    }
+
+    /// Checks that the directory has the root for which the name of a removed organisation is reserved.
+    fn check_former_root(&self, roster: &Roster, org: &OrgId) -> Result<(), JoinError> {
+        let dir = self.dir.root();
+        let remedy = match Root::load(&dir) {
+            Ok(root) if roster.last_root(org) == Some(root.part().org.root_key) => return Ok(()),
+            Ok(_) => format!("{} has another one", dir.display()),
+            Err(CredentialsError::NoRoot(_)) => format!("copy that to {}", dir.display()),
+            Err(error) => return Err(error.into()),
+        };
+        Err(JoinError::Refused(format!(
+            "{org} has been in this network before, and only its root can bring it back: {remedy}. \
+             {IF_THE_ROOT_IS_LOST}"
+        )))
     }
 
     fn finish(

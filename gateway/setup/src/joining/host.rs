@@ -52,6 +52,7 @@ impl Host {
     pub fn serve(self, tasks: &Tasks) {
         let port = self.broker.ledgers.consensus.port().clone();
         let host = Arc::new(self);
+        tasks.restarting("replacements", host.clone(), Self::run_replacements);
         let talk = move |stream| {
             let host = host.clone();
             async move { host.talk(stream).await }
@@ -190,7 +191,6 @@ impl Host {
     ) -> Result<Answer, Answer> {
         let Broker { ledgers, invitations, proposals, .. } = &*self.broker;
         let (Application::Organisation { listens, .. } | Application::Node { listens, .. }) = application;
-        let roster = ledgers.system().roster().clone();
         let key = match &application {
             Application::Organisation { change, .. } => change.part.nodes.first().map(|node| node.key),
             Application::Node { node, .. } => Some(node.key),
@@ -199,7 +199,9 @@ impl Host {
         if key.is_some_and(|key| !has_key(&key)) {
             return Err(Answer::Refused("the node's key is not yours".into()));
         }
-        let Fitting { node, change, admission } = self.fit(&roster, &issued.invitation, application)?;
+        let dismissed = self.dismissed_with(issued, &application).await?;
+        let roster = ledgers.system().roster().clone();
+        let Fitting { node, change, admission } = self.fit(&roster, &issued.invitation, application, dismissed)?;
         let at_ms = match issued.usage {
             Usage::Used { key, .. } if key != node.key => return Err(Answer::Refused("this code is used".into())),
             Usage::Used { at_ms, .. } => at_ms,
@@ -225,8 +227,14 @@ impl Host {
     }
 
     /// Checks that a guest asks for exactly what its invitation offers, since the root may sign the change without an
-    /// operator seeing it.
-    fn fit(&self, roster: &Roster, invitation: &Invitation, application: Application) -> Result<Fitting, Answer> {
+    /// operator seeing it. The change also removes the node `dismissed`.
+    fn fit(
+        &self,
+        roster: &Roster,
+        invitation: &Invitation,
+        application: Application,
+        dismissed: Option<NodeId>,
+    ) -> Result<Fitting, Answer> {
         let ledgers = &self.broker.ledgers;
         let org = &invitation.org;
         let misfit = || Answer::Refused("the request to join does not match the invitation".into());
@@ -258,6 +266,7 @@ impl Host {
                 {
                     return Err(Answer::Later(format!("another change comes first ({})", other.what)));
                 }
+                part.nodes.retain(|other| Some(other.id) != dismissed);
                 part.nodes.push(node.clone());
                 part.nodes.sort_by_key(|node| node.id);
                 let admission = Some(Admission { node: node.id, tls_key });
@@ -276,7 +285,7 @@ impl Host {
 
     /// Approves the change for our organisation, if its root is online. The root is read from disk each time, so taking
     /// it offline has effect at once.
-    async fn sign(&self, id: &Digest, roster: Arc<Roster>) {
+    pub(super) async fn sign(&self, id: &Digest, roster: Arc<Roster>) {
         let proposals = &self.broker.proposals;
         let pending = proposals.pending().into_iter().find(|pending| pending.filed.id == *id && pending.needs_us);
         let Some((dir, pending)) = self.root.clone().zip(pending) else { return };

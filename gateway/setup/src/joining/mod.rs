@@ -4,6 +4,7 @@
 //! | Module | Purpose |
 //! |---|---|
 //! | `host` | Answers guests at the inviter's node, and signs for them while the root is online |
+//! | `replacing` | Dismisses the node that a guest replaces |
 //! | `guest` | Implements `waybill join` |
 //! | `wire` | Provides the TLS connection and the frames between the two |
 //! | `genesis` | Tracks the genesis with all changes that are in force |
@@ -12,6 +13,7 @@ mod genesis;
 mod guest;
 mod host;
 pub mod mail;
+mod replacing;
 pub mod wire;
 
 pub use guest::{Guest, JoinError, Joined, Progress};

@@ -9,6 +9,7 @@
 //! | `faults` | power, disks and links |
 //! | `misdeeds` | dishonest nodes |
 //! | `operator` | commands, and what a node tells its operator |
+//! | `replacing` | replacing one of an organisation's nodes |
 //! | `roots` | changes that roots sign offline |
 //! | `secrets` | what a member could find out about another |
 //! | `clients` | topics and records |
@@ -25,6 +26,7 @@ mod measuring;
 mod misdeeds;
 mod nodes;
 mod operator;
+mod replacing;
 mod roots;
 mod secrets;
 mod shares;

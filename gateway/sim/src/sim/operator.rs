@@ -8,6 +8,7 @@ use serde_json::Value;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
+use tokio::task::JoinHandle;
 use waybill_setup::credentials::NodeKeys;
 
 pub(super) const PEER_PORT: u16 = 9094;
@@ -94,17 +95,6 @@ impl Sim {
         let is_core = self.host(organisation).is_core;
         self.add_host(name, if is_core { Joining::IntoCore } else { Joining::AsMember });
         self.invite_and_join(organisation, name, "");
-    }
-
-    /// A node loses its disk. Another node of its organisation dismisses it, and invites a new one to the same machine.
-    pub fn replace(&mut self, name: &'static str) {
-        let organisation = organisation_of(name);
-        let number = self.number(name);
-        self.lose_disk(name);
-        let sibling = self.machines_of(organisation).into_iter().find(|sibling| self.is_running(sibling));
-        let sibling = sibling.expect("another node of the organisation runs");
-        self.waybill(sibling, &format!("remove {organisation} {number}"));
-        self.invite_and_join(sibling, name, "");
     }
 
     /// `waybill backup`, into `NAME.backup`.
@@ -342,11 +332,22 @@ impl Sim {
     }
 
     fn invite_and_join(&mut self, inviter: &str, name: &'static str, options: &str) {
-        let organisation = organisation_of(name);
-        let code = self.waybill(inviter, &format!("invite {organisation} {options}"));
+        let code = self.waybill(inviter, &format!("invite {} {options}", organisation_of(name)));
+        self.join_with(name, &code, inviter);
+        self.begin(name);
+    }
+
+    /// Begins `waybill join` on a machine.
+    pub(super) fn spawn_join(&mut self, name: &str, code: &str) -> JoinHandle<Finished> {
         self.switch_on(name);
         let line = format!("join {} {} --dir {name}", code.trim(), self.listening(name));
-        let joining = command::spawn(self.machine(name), &line, Echo::Output);
+        command::spawn(self.machine(name), &line, Echo::Output)
+    }
+
+    /// `waybill join`, with the approvals of the rest of the core. The node is not started.
+    pub(super) fn join_with(&mut self, name: &str, code: &str, inviter: &str) {
+        let organisation = organisation_of(name);
+        let joining = self.spawn_join(name, code);
         let is_other =
             |host: &&Host| ![organisation, organisation_of(inviter)].contains(&organisation_of(host.machine.name));
         let approvers = self.hosts.iter().filter(|host| host.is_core && host.node.is_some()).filter(is_other);
@@ -361,7 +362,6 @@ impl Sim {
         });
         self.wait_for(joining).result().unwrap_or_else(|said| panic!("{name} cannot join: {said}"));
         self.end_process(name);
-        self.begin(name);
     }
 
     /// The first start of a node.

@@ -143,7 +143,10 @@ impl Planner<'_> {
             let reason = if current.invited.contains(org.as_str()) {
                 format!("has not joined yet, so its grants wait. If its code is lost: waybill invite {org}")
             } else if current.removed.contains(org.as_str()) {
-                format!("has been removed: take it out of the file, or run `waybill invite {org}`")
+                format!(
+                    "has been removed: take it out of the file, or run `waybill invite {org}`. If it has lost its root, \
+                     give it a new name in the file"
+                )
             } else {
                 self.plan.invite.push(org.clone());
                 "gets its grants when it has joined, and this is run again".to_owned()

@@ -64,6 +64,9 @@ pub enum ProposalCommand {
         consent: Hex<Signature>,
         /// The certificate of the node that the change admits, with the root's signature.
         certificate: Option<Hex<(Bytes, Signature)>>,
+        /// Whether to dismiss nodes of ours even if batches are lost with them. Release 0.4 refuses this field.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        force: bool,
     },
     /// Refuse a change, or withdraw it if this organisation proposed it.
     Decline {
@@ -119,8 +122,12 @@ async fn apply(broker: Arc<Broker>, command: ProposalCommand) -> Result<String, 
             }
             (proposals.propose(change.clone(), None)?, Some(change))
         }
-        ProposalCommand::Approve { id: Hex(id), consent: Hex(consent), certificate } => {
+        ProposalCommand::Approve { id: Hex(id), consent: Hex(consent), certificate, force } => {
             let change = find(id).map(|filed| filed.proposal.change);
+            // A replacement's dismissal may have waited for the root for days since it was checked.
+            if let Some(change) = change.as_ref().filter(|change| !force && change.part.org.id == broker.ledgers.org) {
+                check_nothing_is_lost(&broker, change).await?;
+            }
             proposals.approve(&id, Approval { consent, certificate: certificate.map(|it| it.0) })?;
             (id, change)
         }
