@@ -204,8 +204,8 @@ def read_topic(data: Reader) -> CreateTopic:
         rules = data.take(2) if has_rules else FIRST_RULES
         return Beginning(partition, rules, [data.member() for _ in range(count)], policy() if has_policy else None)
 
-    create, add_partitions, publish = 1, 3, 15
-    change = data.tag(create, add_partitions, publish)
+    create, add_partitions, publish, repeat = 1, 3, 15, 25
+    change = data.tag(create, add_partitions, publish, repeat)
     name, topic_id, placements = data.string(), data.take(16), data.many(lambda: data.many(data.u32))
     topic = CreateTopic(name, topic_id, placements, policy(), data.many(beginning))
     if change == create:
@@ -215,7 +215,10 @@ def read_topic(data: Reader) -> CreateTopic:
         _height = data.u64()
     else:
         _settings = data.many(lambda: (data.string(), data.string()))
+    if change == publish:
         _moves = data.many(lambda: (data.u32(), data.many(data.u32)))
+    if change == repeat:
+        _proof = data.take(data.u32())
     return topic._replace(created_ms=created_ms)
 
 

@@ -125,7 +125,6 @@ pub use outbox::{Outbox, Stored};
 pub use proposals::{Proposal, Proposals};
 pub use pull::open::Awaited;
 pub use pull::reach::AskToDialBack;
-pub use sealing::PUBLISHING_KEY_MESSAGE;
 pub use separate::{OrderError, Ordering, SeparateConnector};
 pub use serve::Entrances;
 pub use storage::{Decided, Holding};

@@ -15,6 +15,5 @@ mod keyring;
 pub(crate) mod messages;
 mod secret;
 
-pub use keyring::PUBLISHING_KEY_MESSAGE;
 pub(crate) use keyring::{Keyring, Slot};
 pub(crate) use secret::Secret;

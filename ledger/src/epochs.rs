@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::{
-    Epoch, Height, Leaf, LedgerEntry, Member, Membership, NodeId, Outcome, Reconfiguration, Rules, Takeover,
+    ClusterId, Epoch, Height, Leaf, LedgerEntry, Member, Membership, NodeId, Outcome, Reconfiguration, Rules, Takeover,
 };
 
 /// One epoch of a ledger. Despite its name, it is unrelated to Raft's terms.
@@ -47,6 +47,13 @@ impl Term {
     /// The epoch that a leaf begins, if any.
     pub(crate) fn begun_by(leaf: &Leaf) -> Option<Self> {
         decided(leaf).map(|next| Term::new(leaf.height, next)).or_else(|| taken_over(leaf).map(Term::after))
+    }
+
+    /// Whether this epoch looks like one that a takeover has begun after `lost`: another node continues alone, and no
+    /// vote has changed the origins or the rules.
+    pub(crate) fn may_be_takeover_of(&self, lost: &Term) -> bool {
+        let has_successor = self.membership.size() == 1 && self.membership.members != lost.membership.members;
+        has_successor && self.origins.is_empty() && self.left.is_empty()
     }
 
     fn first(membership: Arc<Membership>) -> Self {
@@ -146,6 +153,24 @@ impl Terms {
     /// A node's most recent entry in any epoch after the first.
     pub fn later_member(&self, node: NodeId) -> Option<&Member> {
         self.later_members().rev().find(|member| member.node == node)
+    }
+
+    /// Starts the epoch that a leaf begins, and returns whether that can follow the current one in this cluster. The
+    /// caller must then verify the leaf's certificate, which has the height `certified`.
+    pub(crate) fn follow(&mut self, leaf: &Leaf, certified: Height, cluster: ClusterId) -> bool {
+        let current = self.current();
+        let is_valid = match (taken_over(leaf), decided(leaf)) {
+            (Some(takeover), _) => takeover.follows(cluster, &current.membership) && takeover.certified >= current.base,
+            // A later certificate would be that of the new replicas, who cannot vouch for their own election.
+            (_, Some(next)) => {
+                leaf.height == certified
+                    && leaf.height > current.base
+                    && may_follow(&current.membership, &next.membership)
+            }
+            (None, None) => false,
+        };
+        self.later.extend(Term::begun_by(leaf).filter(|_| is_valid));
+        is_valid
     }
 
     /// Starts the next epoch.

@@ -9,7 +9,7 @@
 //! | [`head`] | a snapshot of a partition's certified state |
 //! | [`cut`] | a ledger's cut |
 //! | [`deletions`] | questions about erasures, and their proofs |
-//! | [`listing`] | a hidden member's question about the system ledger, and its answer |
+//! | [`listing`] | a hidden member's question about the system ledger, its answer, and proofs of lost leaves |
 
 mod cut;
 mod deletions;

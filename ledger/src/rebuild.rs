@@ -160,7 +160,8 @@ fn decode<T: Codec>(row: &[u8]) -> Option<T> {
 
 /// Whether keys that begin with the byte `kind` continue with a ledger's id.
 fn is_per_ledger(kind: u8) -> bool {
-    !(keys::GLOBAL..global::LEDGER).contains(&kind) && ![global::TOPIC, global::HOME_TOPIC].contains(&kind)
+    !(keys::GLOBAL..global::LEDGER).contains(&kind)
+        && ![global::TOPIC, global::HOME_TOPIC, global::DECISIONS].contains(&kind)
 }
 
 fn ledger_of(key: &[u8]) -> Option<LedgerId> {

@@ -60,6 +60,8 @@ pub enum Kind {
     Stuck,
     /// A node does not answer a request for an audit or a list, or its answer cannot be parsed.
     Unanswered,
+    /// An owner's node no longer goes by a confirmed creation, deletion, new partition, retention or revocation.
+    Undone,
 }
 
 /// One case of a broken promise.
@@ -88,6 +90,7 @@ impl Kind {
             Kind::Unaudited | Kind::Unproved => 11,
             Kind::Incomplete | Kind::Destroyed => 12,
             Kind::Accused | Kind::Panic | Kind::Stuck | Kind::Unanswered => 13,
+            Kind::Undone => 14,
         }
     }
 

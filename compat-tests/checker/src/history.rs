@@ -104,6 +104,8 @@ pub struct Log {
     pub owner: &'static str,
     /// How many partitions it has now.
     pub partitions: i32,
+    /// The last `retention.ms` that a node has confirmed, if an operator has changed it.
+    pub retention_ms: Option<u64>,
     /// The partners that may read it now.
     pub readers: BTreeSet<&'static str>,
     /// Its records, in the order in which they were sent.
@@ -160,6 +162,7 @@ impl Log {
         Log {
             owner,
             partitions: topic.partitions(),
+            retention_ms: None,
             readers: readers.into_iter().collect(),
             writes: Vec::new(),
             groups: Vec::new(),
@@ -231,6 +234,11 @@ impl Log {
     /// Whether the owner has ever revoked a partner's access.
     pub(crate) fn has_revocations(&self) -> bool {
         !self.revocations.is_empty()
+    }
+
+    /// Whether a partner's access is revoked now.
+    pub(crate) fn is_revoked(&self, partner: &str) -> bool {
+        self.revocations.iter().any(|revocation| revocation.reader == partner && revocation.lifted_at.is_none())
     }
 
     /// Whether a partner's group has got a record.

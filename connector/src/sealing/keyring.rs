@@ -19,10 +19,6 @@ use waybill_types::digest::Hasher;
 use waybill_types::entry::SystemChange;
 use waybill_types::{Codec, Commitment, LedgerEntry, LedgerId, NodeId, OrgId};
 
-/// A node logs this whenever it submits its public key to the system ledger. No metric or route shows that, so the
-/// simulator looks for this message.
-pub const PUBLISHING_KEY_MESSAGE: &str = "publishing this node's key for sealed topics";
-
 /// Keys in the cache: about 2 MB.
 const CACHED_MAX: usize = 28_000;
 const REPUBLISH_AFTER: Duration = Duration::from_secs(3);
@@ -141,7 +137,7 @@ impl Keyring {
             }
             *published_at = Some(Instant::now());
         }
-        tracing::info!("{PUBLISHING_KEY_MESSAGE}");
+        tracing::info!("publishing this node's key for sealed topics");
         let publish = LedgerEntry::System(SystemChange::PublishSealingKey(recipient.public));
         // If the ledger's queue stays full, a later call tries again.
         let _ = timeout(REPUBLISH_AFTER, self.ledgers.report(vec![(LedgerId::SYSTEM, publish)])).await;

@@ -122,6 +122,8 @@ pub enum Service {
     LateReceipt = 64,
     /// Whether the node has caught up since it joined, for others of its organisation.
     CaughtUp = 77,
+    /// The caller's own restrictions that its takeover has left out of the node's copy of the system ledger.
+    LeftOut = 70,
 }
 
 /// What a call can tell a hidden member about others.
@@ -170,6 +172,7 @@ impl Service {
             | Service::Deletions
             | Service::History
             | Service::Branch
+            | Service::LeftOut
             | Service::Reclaim
             | Service::NetworkChange
             | Service::Listing
@@ -217,6 +220,7 @@ impl Service {
             | Service::Reclaim
             | Service::Share
             | Service::Branch
+            | Service::LeftOut
             | Service::Deletions
             | Service::NetworkChange
             | Service::Listing
@@ -252,6 +256,7 @@ impl Service {
             | Service::Deletions
             | Service::History
             | Service::Branch
+            | Service::LeftOut
             | Service::Reclaim
             | Service::Proposals
             | Service::CaughtUp

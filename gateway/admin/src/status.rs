@@ -6,6 +6,8 @@ use crate::partners::{Unanswered, unanswered};
 use serde::{Deserialize, Serialize};
 use waybill_broker::broker::Broker;
 use waybill_broker::settings::Weakness;
+use waybill_node::backup::{Reopening, describe_grant};
+use waybill_node::branches::BranchCost;
 use waybill_node::health::{self, Kind, Peer};
 use waybill_node::joining::{Issued, Pending, Usage};
 use waybill_node::registry::forwarding;
@@ -64,6 +66,12 @@ pub struct Status {
     /// Advice for the operator, if no other node has the system ledger.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub system_ledger: Option<String>,
+    /// The grants that `waybill restore --confirm` would put into effect.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reopened_grants: Vec<String>,
+    /// What `waybill recover` would cost, if the node has branches to leave.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub branch_cost: Option<BranchCost>,
     /// This node's last backup.
     #[serde(default)]
     pub last_backup: Option<LastBackup>,
@@ -245,6 +253,12 @@ impl Status {
             outgoing_names: outgoing_names(broker),
             disk_loss: Some(health::cost_of_a_lost_disk(node, broker.last_backup.get().is_some())),
             system_ledger: health::risk_to_system_ledger(node, broker.last_backup.get().map(|last| last.time_ms)),
+            reopened_grants: Reopening::find(node, &broker.restore_catch_up)
+                .grants
+                .iter()
+                .map(describe_grant)
+                .collect(),
+            branch_cost: broker.branches.cost(),
             last_backup: broker.last_backup.get().map(|last| LastBackup {
                 time: utc(last.time_ms),
                 age_s: ledgers.now_ms().saturating_sub(last.time_ms) / 1000,

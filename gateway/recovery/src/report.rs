@@ -6,11 +6,12 @@ use super::payloads::{Imported, Missing};
 use super::source::Source;
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_consensus::node::{Node, Obstacle};
-use waybill_node::backup::{describe, takeovers_since};
+use waybill_node::backup::{describe, describe_grant, takeovers_since};
+use waybill_node::health::some_of;
 use waybill_node::wanted::Origin;
 use waybill_types::calendar::utc;
 use waybill_types::plural::{agreeing, count};
-use waybill_types::{LedgerId, Takeover};
+use waybill_types::{LedgerId, OrgId, Takeover};
 
 /// The wording for the time from which data is lost. It is vague because a node that has kept running after a reset
 /// cannot tell when its snapshot was taken.
@@ -130,13 +131,37 @@ impl Report<'_> {
             say("Once the node runs, `waybill network take-over` takes over what is left.".into());
         }
 
+        name_unproved_grants(node, say)?;
+        let unheard = system.decisions().into_iter().flat_map(|decisions| decisions.unheard().keys());
+        let unheard: Vec<_> = unheard.map(OrgId::to_string).collect();
+        if !unheard.is_empty() {
+            say(format!(
+                "These partners may know of revocations since the backup, and each is served once it has shown them: {}.",
+                some_of(unheard)
+            ));
+        }
         if withheld > 0 {
             say(format!(
                 "Partners get nothing from {}, and clients may get no partner's batches there, until the node has \
-                 caught up: see /readyz. If a partner is gone for good, run `waybill restore --confirm` once the node runs.",
+                 caught up: see /readyz. If that does not end, `waybill recover` lists the grants that wait, and \
+                 `waybill restore --confirm` reopens them.",
                 count(withheld, "partition")
             ));
         }
         Ok(())
     }
+}
+
+/// Names the grants of a core that has taken the system ledger over from its backup alone. Hidden members have no
+/// blocks that would prove the ledger complete, so one that lies can keep a revocation to itself.
+fn name_unproved_grants(node: &Node, say: Say<'_>) -> Result<(), Failure> {
+    let system = node.global().system();
+    let Some(replica) = node.replica(LedgerId::SYSTEM).filter(|_| system.hides_members()) else { return Ok(()) };
+    let is_taken_over = takeovers_since(&replica.reader, 0)?.iter().any(|it| it.successor.node == node.id());
+    let grants = Vec::from_iter(system.grants_of(node.org()).into_iter().filter(|grant| grant.allow));
+    if is_taken_over && !grants.is_empty() {
+        say("Check these grants from the backup, since only an honest member shows that you have revoked one:".into());
+        grants.iter().for_each(|grant| say(format!("  {}", describe_grant(grant))));
+    }
+    Ok(())
 }

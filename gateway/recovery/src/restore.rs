@@ -288,6 +288,7 @@ async fn finish(
     if source.kept.is_empty() {
         groups::start_at_backups_end(node, source, say).await?;
     }
+    running.settle_system_ledger().await?;
     running.catch_up().await;
     let obstacles = running.take_over().await;
 

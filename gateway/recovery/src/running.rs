@@ -13,10 +13,13 @@ use tokio::time::{Instant, sleep};
 use waybill_consensus::node::{Node, Obstacle};
 use waybill_consensus::replica::executed_by;
 use waybill_ledger::genesis::Agreement;
-use waybill_node::backup::RestoreCatchUp;
+use waybill_ledger::state_machine::decisions::DecisionStep;
+use waybill_node::backup::{RestoreCatchUp, takeovers_since};
 use waybill_node::branch_points::BranchPoints;
+use waybill_node::branches;
 use waybill_node::health::{Monitor, Startup};
 use waybill_node::ledgers::Ledgers;
+use waybill_node::registry::decisions;
 use waybill_setup::credentials::Root;
 use waybill_transport::Port;
 use waybill_types::entry::SystemChange;
@@ -68,6 +71,7 @@ impl RestoringNode<'_> {
                 let mut failures = rejoin.call_others(successor, port.route(false)).await;
                 let agreement = rejoin.sign_in(successor)?;
                 node.adopt_roster(agreement.roster().clone());
+                branches::follow_during_restore(node).await?;
                 if rejoin.must_recreate(successor) {
                     failures =
                         self.recreate(&agreement).await?.map(|reason| format!("\n  {reason}")).unwrap_or_default()
@@ -145,20 +149,46 @@ impl RestoringNode<'_> {
         Takeover { signature: self.rejoin.root.sign(&step.signed().0), ..step }
     }
 
+    /// Acts on a takeover of the system ledger since the backup. This needs the organisation ledger.
+    ///
+    /// After our own, it notes which partners may know of revocations that our copy lacks. After a partner's, it
+    /// publishes our lost topics again, because only partitions that the network knows can be taken over.
+    pub async fn settle_system_ledger(&self) -> Result<(), Failure> {
+        let RestoringNode { node, rejoin, .. } = *self;
+        let takeovers = node.replica(LedgerId::SYSTEM).map(|it| takeovers_since(&it.reader, 0)).transpose()?;
+        let Some(ours) = takeovers.into_iter().flatten().rfind(|takeover| takeover.successor.node == node.id()) else {
+            return decisions::repeat_lost(&self.ledgers()).await;
+        };
+        let system = node.global().system();
+        let ahead = rejoin.members_ahead();
+        let heard = rejoin.heard();
+        // A partner with a whole copy has given us all its blocks, unless the takeover went on without it.
+        let may_know_more = |org: &&OrgId| {
+            ours.without.contains(org) || system.is_hidden(org) && (ahead.contains_key(*org) || !heard.contains(*org))
+        };
+        let partners: BTreeSet<_> = system.roster().organisations().filter(may_know_more).cloned().collect();
+        let step =
+            DecisionStep::TakeOver { partners, since_ms: ours.last.time_ms, has_lost_entries: !ahead.is_empty() };
+        decisions::decide(&self.ledgers(), step).await
+    }
+
+    fn ledgers(&self) -> Ledgers {
+        Ledgers {
+            org: self.node.org().clone(),
+            node: self.node.id(),
+            trades: false,
+            consensus: self.node.clone(),
+            opening: Default::default(),
+            choosing: Default::default(),
+        }
+    }
+
     /// Waits until the node has caught up, since a takeover should know everything that the network knows. If the
     /// global ledger has no leader, the parties' copies have to be enough.
     pub async fn catch_up(&self) {
         let node = self.node;
         let deadline = self.deadline();
-        let ledgers = Ledgers {
-            org: node.org().clone(),
-            node: node.id(),
-            trades: false,
-            consensus: node.clone(),
-            opening: Default::default(),
-            choosing: Default::default(),
-        };
-        let monitor = Monitor::new(ledgers, None, RestoreCatchUp::default(), Startup::default());
+        let monitor = Monitor::new(self.ledgers(), None, RestoreCatchUp::default(), Startup::default());
         while !monitor.has_joined() && Instant::now() < deadline || node.has_unstarted() {
             sleep(LOOK_EVERY).await;
         }

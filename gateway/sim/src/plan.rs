@@ -76,7 +76,7 @@ enum Fault {
     Absence(Vec<&'static str>, Duration),
     /// One of three nodes is replaced by an empty one, with `waybill invite --replace`. Writes must go on meanwhile.
     LostDisk(&'static str),
-    /// A trader's only node is replaced from a backup. Erasures and compaction have gone on since that was taken.
+    /// An organisation's only node is replaced from a backup. Acts, erasures and compaction have gone on since that was taken.
     Restore(&'static str),
     /// globex declines acme for a while.
     Decline(Duration),
@@ -145,6 +145,7 @@ impl Plan {
             sim.note(format_args!("FAULT {fault:?}"));
             self.inflict(sim, fault, &mut doomed);
         }
+        self.finish_restores(sim);
         sim.settle();
         // No fault of a plan takes a key away, so nobody may ever be told that one is lost.
         for name in sim.machines() {
@@ -292,9 +293,9 @@ impl Plan {
                 sim.replace(name);
                 wait_for_spare_replicas(sim, name);
             }
-            Fault::Restore(name) => {
-                self.after_a_backup(sim, name, Members::On, |sim| drop(sim.restore_with(name, groups::any_gap())))
-            }
+            Fault::Restore(name) => self.after_a_backup(sim, name, Members::On, |sim, options| {
+                sim.restore_with(name, &format!("{options} {}", groups::any_gap()));
+            }),
             Fault::Accident(accident) => accident.inflict(self, sim),
             Fault::Decline(time) => self.decline(sim, time),
         }
@@ -338,6 +339,9 @@ impl Plan {
             4 | 5 => Fault::PowerCut(some(random), random.millis(0, 5_000)),
             6 => Fault::FullDisk(machines[random.below(machines.len())], random.millis(2_000, 12_000)),
             7 => Fault::Absence(some(random), random.millis(10_000, 45_000)),
+            9 if self.network != Network::TwoCompanies => {
+                Fault::Restore(self.organisations()[TRADERS.len() + random.below(2)])
+            }
             8 | 9 if self.has_three_nodes[trader] => Fault::LostDisk(nodes_of(TRADERS[trader])[random.below(3)]),
             8 | 9 => Fault::Restore(TRADERS[trader]),
             // Long enough for a partner to revoke, erase or delete what the nodes had not yet signed for.

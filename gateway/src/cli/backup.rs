@@ -58,6 +58,9 @@ pub(super) struct RestoreArguments {
     /// caught up on erasures and revocations.
     #[arg(long, conflicts_with_all = ["source", "root"])]
     confirm: bool,
+    /// With --confirm: revoke these grants instead of reopening them. `waybill recover` lists them all.
+    #[arg(long, value_name = "ORG[:TOPICS]", value_delimiter = ',', requires = "confirm")]
+    except: Vec<String>,
     #[command(flatten)]
     listening: Listening,
     #[command(flatten)]
@@ -172,7 +175,7 @@ pub(super) fn back_up(arguments: &BackupArguments, out: &Output) -> Result<(), C
 pub(super) fn restore(arguments: RestoreArguments, out: &Output) -> Result<(), CliError> {
     let Some(source) = &arguments.source else {
         let address = arguments.node.address(Preferred::Trader)?;
-        say!(out, "{}", super::runtime()?.block_on(send(&address, &Confirming {}))?);
+        say!(out, "{}", super::runtime()?.block_on(send(&address, &Confirming { except: arguments.except }))?);
         return Ok(());
     };
     let root = arguments.root.ok_or_else(|| {

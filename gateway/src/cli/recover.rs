@@ -124,7 +124,7 @@ async fn send_request(arguments: &Arguments, request: &Request) -> Result<String
     let address = arguments.node.address(Preferred::Trader)?;
     match request {
         Request::TrustClock => send(&address, &Recovering::TrustClock).await,
-        Request::Serve => send(&address, &Confirming {}).await,
+        Request::Serve => send(&address, &Confirming::default()).await,
         Request::LeaveBranches => send(&address, &Recovering::LeaveBranches).await,
     }
 }
@@ -149,6 +149,8 @@ fn facts_in(status: waybill_admin::status::Status) -> Status {
         siblings: siblings.clone().count(),
         connected_siblings: siblings.filter(|link| link.connected).count(),
         has_backup: status.last_backup.is_some(),
+        reopened_grants: status.reopened_grants.clone(),
+        branches: status.branch_cost.clone().unwrap_or_default(),
     }
 }
 

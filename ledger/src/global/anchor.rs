@@ -413,10 +413,8 @@ impl GlobalLedger {
         let hashes = verified.iter().flat_map(|block| &block.leaves).map(Leaf::hash);
         stage_hashes(stage, ledger, before.tree.clone(), hashes);
         let memory = self.memory.read();
-        let extracted = memory.extracted().filter(|state| {
-            ledger != LedgerId::SYSTEM
-                && (state.owner_of(ledger.topic).is_some() || memory.system.is_at_home(ledger.topic))
-        });
+        let is_known = ledger != LedgerId::SYSTEM && memory.system.owner_of(ledger.topic).is_some();
+        let extracted = memory.extracted().filter(|_| is_known);
         let system = extracted.unwrap_or(&memory.ledgered).clone();
         drop(memory);
         let mut replayed = (before.height > 0).then(|| system.as_ref().clone());

@@ -119,12 +119,16 @@ impl GlobalLedger {
         let before = memory.home.clone();
         for topic in home.topics_since(&before).filter(|topic| !system.is_deleted(topic.id)) {
             let known = memory.home_topics.get(&topic.id);
-            if known.is_none_or(|known| known.topic.partitions.len() != topic.partitions.len()) {
+            if known.is_none_or(|known| known.topic.partitions.len() < topic.partitions.len()) {
                 let mut known = KnownTopic { topic: (**topic).clone(), leaf_index: KnownTopic::AT_HOME };
                 known.topic.policy = topic.created_with.clone();
                 stage.put(&Key::HomeTopic(topic.id), &known);
                 memory.home_topics.insert(topic.id, Arc::new(known));
             }
+        }
+        // A lost topic that this home deletes has no other row by which its payloads could be found.
+        for known in memory.system.lost_topics().filter_map(|topic| memory.home_topics.get(&topic.id)) {
+            stage.put(&Key::HomeTopic(known.topic.id), known);
         }
         stage.commit();
         memory.home = home;

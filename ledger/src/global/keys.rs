@@ -36,6 +36,7 @@ const HEARD: u8 = GLOBAL + 30;
 pub(crate) const EXTRACT_LEAF: u8 = GLOBAL + 31;
 pub(crate) const ATTESTATION: u8 = GLOBAL + 32;
 const FORGOTTEN: u8 = GLOBAL + 33;
+pub(crate) const DECISIONS: u8 = GLOBAL + 40;
 
 /// A key of the global ledger. Except for the first four kinds, a row is written once and stays unchanged until its
 /// ledger is cut.
@@ -107,6 +108,8 @@ pub(super) enum Key<'a> {
     ExtractLeaf(u64),
     /// The core's signed statement that the extract was complete, by a running number. The last row may be rewritten.
     Attestation(u64),
+    /// The organisation and its [decisions](super::decisions), while this node keeps them itself. The row is rewritten.
+    Decisions,
 }
 
 /// One organisation's evidence of one level on a ledger.
@@ -127,6 +130,7 @@ impl Key<'_> {
             Key::Network
             | Key::Applied
             | Key::RejectedElsewhere
+            | Key::Decisions
             | Key::Ledger(_)
             | Key::Topic(_)
             | Key::HomeTopic(_)
@@ -160,6 +164,7 @@ impl Key<'_> {
             Key::Network => vec![NETWORK],
             Key::Applied => vec![APPLIED],
             Key::RejectedElsewhere => vec![REJECTED_ELSEWHERE],
+            Key::Decisions => vec![DECISIONS],
             Key::Ledger(ledger) => of(LEDGER, ledger),
             Key::Block(ledger, _) => of(BLOCK, ledger),
             Key::Certificate(ledger, _) => of(CERTIFICATE, ledger),

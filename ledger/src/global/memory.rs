@@ -11,6 +11,7 @@ use super::rows::{KnownTopic, LedgerRow};
 use super::stage::{Stage, stored};
 use super::{GlobalLedger, StoreError};
 use crate::organisation::own_erasures::OwnErasures;
+use crate::state_machine::decisions::{Decisions, EpochMark, Lost};
 use crate::state_machine::home::Home;
 use crate::state_machine::{SystemState, Topic};
 use bytes::Bytes;
@@ -24,7 +25,7 @@ pub(super) struct Memory {
     pub applied: Option<Bytes>,
     pub ledgers: BTreeMap<LedgerId, Arc<LedgerRow>>,
     pub topics: BTreeMap<TopicId, Arc<KnownTopic>>,
-    /// The private topics, of which some may have been published since.
+    /// The private topics and those that the system ledger has lost. Some may have been published since.
     pub home_topics: BTreeMap<TopicId, Arc<KnownTopic>>,
     /// The state after the system ledger's last block here.
     pub ledgered: Arc<SystemState>,
@@ -35,6 +36,10 @@ pub(super) struct Memory {
     /// The organisation's private topics and queue. The organisation ledger stores them, so they are set again after
     /// each start.
     pub home: Arc<Home>,
+    /// The organisation, and the [decisions](super::decisions) that this node keeps in place of the home's.
+    pub local_decisions: Option<(OrgId, Arc<Decisions>)>,
+    /// The last result of searching the decisions for lost ones.
+    pub lost: Option<FoundLost>,
     /// The organisation's erasures of its own copies. Like the home, they are set again after each start.
     pub own_erasures: Arc<OwnErasures>,
     /// The node that owns this copy of the global ledger, or `None` until `stand_for` is called.
@@ -46,6 +51,14 @@ pub(super) struct Memory {
     /// The epochs after the first, in order, for the ledgers that have any.
     pub epochs: BTreeMap<LedgerId, Vec<Arc<KnownEpoch>>>,
     pub rejected_elsewhere: u64,
+}
+
+/// What one history of the system ledger has lost of these decisions.
+#[derive(Debug)]
+pub(super) struct FoundLost {
+    decisions: Arc<Decisions>,
+    lineage: Vec<EpochMark>,
+    lost: Arc<Lost>,
 }
 
 impl Memory {
@@ -94,7 +107,12 @@ impl Memory {
     /// Rebuilds the directory after a change of the system ledger or the home, and drops newly deleted topics from
     /// memory.
     pub fn renew_directory(&mut self) {
-        let mut system = self.newest().with_home_after(&self.home, &self.system);
+        let home = match self.local_decisions.clone() {
+            Some((org, decisions)) => Arc::new(self.home.with_decisions(org, decisions)),
+            None => self.home.clone(),
+        };
+        let lost = self.find_lost(home.decisions());
+        let mut system = self.newest().with_home_after(&home, lost, &self.system);
         if let Some(roster) = self.standpoint.as_ref().and_then(|it| it.alone(self.newest().roster())) {
             system = system.alone(roster);
         }
@@ -105,7 +123,28 @@ impl Memory {
                 self.epochs.remove(&ledger);
             }
         }
+        // Our lost topics must stay known, since their ledgers go on. Only partitions that are on the system ledger can
+        // be proved with its leaf.
+        for topic in system.lost_topics() {
+            let leaf_index = self.topics.get(&topic.id).map_or(KnownTopic::AT_HOME, |known| known.leaf_index);
+            let mut known = KnownTopic { topic: Topic::clone(topic), leaf_index };
+            known.topic.policy = topic.created_with.clone();
+            self.home_topics.insert(topic.id, Arc::new(known));
+        }
         self.system = system;
+    }
+
+    fn find_lost(&mut self, decisions: &Arc<Decisions>) -> Arc<Lost> {
+        let lineage = self.lineage();
+        self.lost.take_if(|found| !Arc::ptr_eq(&found.decisions, decisions) || found.lineage != lineage);
+        let search = || FoundLost { decisions: decisions.clone(), lost: Arc::new(decisions.lost(&lineage)), lineage };
+        self.lost.get_or_insert_with(search).lost.clone()
+    }
+
+    /// A topic that is not deleted. If the system ledger has lost some of its partitions, they are included.
+    fn living_topic(&self, id: TopicId) -> Option<Arc<KnownTopic>> {
+        let known = [self.home_topics.get(&id), self.topics.get(&id)].into_iter().flatten();
+        known.max_by_key(|known| known.topic.partitions.len()).cloned()
     }
 }
 
@@ -154,7 +193,7 @@ impl GlobalLedger {
     pub fn topic_by_id(&self, id: TopicId) -> Option<Arc<KnownTopic>> {
         let stored = |key| Stage::new(&self.archive).get(&key).transpose();
         let read = || stored(Key::Topic(id)).or_else(|| stored(Key::HomeTopic(id))).transpose();
-        self.find(id, |memory| memory.topics.get(&id).or_else(|| memory.home_topics.get(&id)).cloned(), read)
+        self.find(id, |memory| memory.living_topic(id), read)
     }
 
     /// Fails if a deleted topic's rows cannot be read. Lookups of topics and tips treat unreadable rows as absent, so a

@@ -29,6 +29,7 @@ mod anchor;
 mod command;
 mod countersigned;
 mod cut;
+mod decisions;
 mod deletions;
 mod deliveries;
 mod epochs;
@@ -60,6 +61,7 @@ pub use command::{
     ANCHOR_BYTES_MAX, Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Headers, Reason, Rejected, Skip, Succession,
 };
 pub use cut::{CutError, CutLimits};
+pub use decisions::DecisionSearch;
 pub use deletions::{Deletions, DeletionsWanted, ProvedDeletions};
 pub use deliveries::{Covered, SentBatch};
 pub use epochs::KnownEpoch;
@@ -188,6 +190,8 @@ impl GlobalLedger {
             shared: system.clone(),
             extract: Arc::default(),
             home: Arc::default(),
+            local_decisions: None,
+            lost: None,
             own_erasures: Arc::default(),
             standpoint: None,
             system,
@@ -219,6 +223,7 @@ impl GlobalLedger {
             watchers: Mutex::new(Vec::new()),
             findings: Findings::default(),
         };
+        ledger.load_local_decisions()?;
         let first = ledger.system();
         let shared_height = ledger.shared_height(LedgerId::SYSTEM);
         let shared = ledger.replay_system(&first, 1..=shared_height)?;

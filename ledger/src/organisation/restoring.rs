@@ -9,6 +9,7 @@ use super::state::State;
 use super::txns::TxnPhase;
 use bytes::Bytes;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError};
 use waybill_types::codec_struct;
 use waybill_types::txn::TxnOutcome;
@@ -55,6 +56,7 @@ impl Inheritance {
         state.leaders = Leaders::default();
         state.gateways.forget_nodes();
         state.arriving.clear();
+        Arc::make_mut(&mut Arc::make_mut(&mut state.home).decisions).inherit();
         let snapshot = state.to_bytes();
         let part = |offset: usize| {
             let end = snapshot.len().min(offset + PART_BYTES);

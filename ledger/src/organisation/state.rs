@@ -53,6 +53,7 @@ const WITH_SINKS: u8 = 15;
 const WITH_OWN_ERASURES: u8 = 16;
 const WITH_RECEIPT_ARCHIVES: u8 = 17;
 const WITH_SHARES: u8 = 18;
+const WITH_DECISIONS: u8 = 19;
 
 /// Limits on an organisation's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,7 +161,9 @@ impl State {
     }
 
     fn snapshot_version(&self) -> u8 {
-        if self.groups.values().any(|group| group.shares.version > 0) {
+        if !self.home.decisions.is_empty() {
+            WITH_DECISIONS
+        } else if self.groups.values().any(|group| group.shares.version > 0) {
             WITH_SHARES
         } else if !self.receipt_archives.is_empty() {
             WITH_RECEIPT_ARCHIVES
@@ -533,12 +536,15 @@ impl Codec for State {
         if version >= WITH_SHARES {
             self.groups.values().for_each(|group| group.shares.encode(out));
         }
+        if version >= WITH_DECISIONS {
+            self.home.decisions.encode(out);
+        }
     }
 
     /// Snapshots do not include the limits. The node that installs one keeps its own.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (magic, version) = <([u8; 7], u8)>::decode(input)?;
-        if magic != MAGIC || !(1..=WITH_SHARES).contains(&version) {
+        if magic != MAGIC || !(1..=WITH_DECISIONS).contains(&version) {
             return Err(DecodeError::Invalid("not a snapshot of an organisation ledger, or an unsupported version"));
         }
         let mut state = State::new(u16::decode(input)?, Limits::default());
@@ -608,6 +614,9 @@ impl Codec for State {
             for group in state.groups.values_mut() {
                 group.shares = Codec::decode(input)?;
             }
+        }
+        if version >= WITH_DECISIONS {
+            Arc::make_mut(&mut state.home).decisions = Codec::decode(input)?;
         }
         Ok(state)
     }

@@ -14,12 +14,14 @@
 
 use super::head::{Head, Snapshot, SnapshotError};
 use super::{SignedLeaf, Tip};
-use crate::epochs::{Term, Terms, decided, may_follow, taken_over};
+use crate::epochs::{Terms, taken_over};
 use crate::evidence::Proof;
 use crate::state_machine::Cluster;
 use bytes::Bytes;
 use waybill_types::merkle::verify_inclusion;
-use waybill_types::{Certificate, Codec, Digest, Header, Height, LedgerId, Membership, Offset, Outcome, codec_struct};
+use waybill_types::{
+    Certificate, Codec, Digest, Header, Height, LedgerId, Membership, Offset, Outcome, Takeover, codec_struct,
+};
 
 /// A ledger's certified state at a height before which all batches are deleted. Untrusted until it is verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -178,21 +180,14 @@ impl ProvedLeaf {
         let mut terms = Terms::new(ordered_by.membership.clone());
         for end in ends {
             let leaf = &end.signed.leaf;
-            let current = terms.current();
-            if let Some(takeover) = taken_over(leaf) {
-                let follows =
-                    takeover.follows(ordered_by.id, &current.membership) && takeover.certified >= current.base;
-                terms.push(Term::after(takeover));
-                if follows && end.is_signed_by(&takeover.membership()) && end.holds(ledger, ordered_by, &terms) {
-                    continue;
-                }
-                return Err(SnapshotError::Unproved("a takeover"));
+            let takeover = taken_over(leaf);
+            let signers = takeover.map_or_else(|| terms.current().membership.as_ref().clone(), Takeover::membership);
+            let is_proved = terms.follow(leaf, end.certificate.checkpoint.height, ordered_by.id)
+                && end.is_signed_by(&signers)
+                && end.holds(ledger, ordered_by, &terms);
+            if !is_proved {
+                return Err(SnapshotError::Unproved(takeover.map_or("the end of an epoch", |_| "a takeover")));
             }
-            let is_last = leaf.height == end.certificate.checkpoint.height && leaf.height > current.base;
-            let next = decided(leaf).filter(|next| may_follow(&current.membership, &next.membership));
-            let next = next
-                .filter(|_| is_last && end.is_signed_by(&current.membership) && end.holds(ledger, ordered_by, &terms));
-            terms.push(Term::new(leaf.height, next.ok_or(SnapshotError::Unproved("the end of an epoch"))?));
         }
         Ok(terms)
     }

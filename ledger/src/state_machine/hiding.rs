@@ -136,6 +136,9 @@ impl SystemState {
             _ if !self.hides_members() || change.only_restricts() => None,
             SystemChange::CreateTopic(create) => of_new(create, &create.settings),
             SystemChange::PublishTopic(publish) => of_new(&publish.topic, &publish.settings),
+            SystemChange::RepeatTopic(repeat) if self.on_ledger().topic(repeat.topic.id).is_none() => {
+                of_new(&repeat.topic, &repeat.settings)
+            }
             SystemChange::AlterAccess(change) => self.meeting_by_grants(owner, change),
             // A private topic has no parties yet, so every partner that its grants select will be a newcomer when it is
             // published.
@@ -210,8 +213,8 @@ impl SystemState {
         let knows_nodes = |nodes: &Vec<NodeId>| nodes.iter().all(|node| self.org_of(*node).is_some_and(knows));
         let knows_all_in = |create: &CreateTopic| {
             let first = create.beginnings.iter().flat_map(|beginning| &beginning.with.nodes);
-            // A private topic may have begun when others were in the core.
-            let is_published = matches!(change, SystemChange::PublishTopic(_));
+            // A private or lost topic may have begun when others were in the core.
+            let is_published = matches!(change, SystemChange::PublishTopic(_) | SystemChange::RepeatTopic(_));
             create.readers.iter().chain(&create.writers).all(knows)
                 && create.partitions.iter().all(knows_nodes)
                 && (!is_published || first.into_iter().all(|it| knows(&it.org) || self.roster().was_in_core(it.node)))
@@ -240,6 +243,7 @@ impl SystemState {
             _ if !self.is_hidden(org) => true,
             SystemChange::CreateTopic(create) => knows_all_in(create),
             SystemChange::PublishTopic(publish) => knows_all_in(&publish.topic),
+            SystemChange::RepeatTopic(repeat) => knows_all_in(&repeat.topic),
             SystemChange::AddPartitions(add) => {
                 add.topic.partitions.iter().skip(self.partition_count(add.topic.id)).all(knows_nodes)
             }

@@ -8,7 +8,10 @@
 //! For the same reason, nothing is removed from the home when the system ledger takes it over: a node that has not
 //! learnt of that yet would miss a topic or a revocation. A published topic stays until it is deleted, and a forwarded
 //! change stays until many others have followed it.
+//!
+//! The home also keeps the organisation's [`Decisions`] on the system ledger, in case a takeover leaves them out.
 
+use super::decisions::{self, DecisionStep, Decisions};
 use super::modules::Modules;
 use super::moves::Moves;
 use super::system::DELETED_TOPICS_PER_ORGANISATION_MAX;
@@ -65,6 +68,11 @@ pub enum HomeStep {
     },
     /// All other writers know of the queued changes up to this number.
     Informed(u64),
+    /// Changes the organisation's decisions. Needs rules 0.5.
+    Decide(DecisionStep),
+    /// Moves the lost changes of access with these serial numbers from the decisions to the queue, unless something
+    /// newer has replaced them. Needs rules 0.5.
+    Requeue(Vec<u64>),
 }
 codec_enum!(HomeStep {
     1 => Change(it),
@@ -73,6 +81,8 @@ codec_enum!(HomeStep {
     4 => Forget(it),
     5 => Refused { number, outcome },
     6 => Informed(it),
+    7 => Decide(it),
+    8 => Requeue(it),
 });
 
 /// The result of a [`HomeCommand`].
@@ -114,6 +124,8 @@ pub struct Home {
     /// The queued changes of access, in ascending order of number.
     queue: Arc<Vec<Queued>>,
     informed: u64,
+    /// Encoded apart from the rest, because only later snapshots of the organisation ledger have them.
+    pub(crate) decisions: Arc<Decisions>,
 }
 
 impl Home {
@@ -151,6 +163,22 @@ impl Home {
     /// The number up to which all other writers know the changes.
     pub fn informed(&self) -> u64 {
         self.informed
+    }
+
+    /// What the organisation has decided on the system ledger.
+    pub fn decisions(&self) -> &Arc<Decisions> {
+        &self.decisions
+    }
+
+    /// Returns this home with the decisions that a node keeps itself.
+    pub(crate) fn with_decisions(&self, owner: OrgId, decisions: Arc<Decisions>) -> Home {
+        Home { owner: Some(owner), decisions, ..self.clone() }
+    }
+
+    /// Whether a change of access that is newer than all decisions replaces this lost one.
+    pub fn has_replaced(&self, lost: &SystemChange) -> bool {
+        let newer = self.queue.iter().rev().take_while(|queued| queued.numbered.number > self.decisions.last_number());
+        newer.filter(|queued| queued.refused.is_none()).any(|it| decisions::overlap(&it.numbered.change, lost))
     }
 
     /// The entry that publishes a topic.
@@ -201,6 +229,21 @@ impl Home {
             }
             HomeStep::Informed(number) => {
                 self.informed = self.informed.max(number);
+                Ok(())
+            }
+            HomeStep::Decide(step) => {
+                Arc::make_mut(&mut self.decisions).apply(step);
+                Ok(())
+            }
+            HomeStep::Requeue(serials) => {
+                let mut lost = self.decisions.changes(&serials);
+                lost.retain(|(_, change)| change.is_numbered() && !self.has_replaced(change));
+                // What a full queue does not take stays lost, and is tried again.
+                let queued = lost
+                    .into_iter()
+                    .map_while(|(serial, change)| self.enqueue(change, node, time_ms, forwarded).map(|_| serial));
+                let queued = DecisionStep::GiveUp(queued.collect());
+                Arc::make_mut(&mut self.decisions).apply(queued);
                 Ok(())
             }
         };

@@ -13,7 +13,7 @@ use super::{Call, SystemState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::acceptance::{Respond, Response};
-use waybill_types::entry::SystemChange;
+use waybill_types::entry::{CreateTopic, SystemChange};
 use waybill_types::limits::{LimitMember, Measure, MeasureMember};
 use waybill_types::{Codec, Leaf, LedgerEntry, OrgId, Rejection, codec_struct};
 
@@ -217,6 +217,10 @@ impl SystemState {
 
     fn purpose(&self, member: &OrgId, change: &SystemChange) -> Purpose {
         let adds_if = |adds| if adds { Purpose::Adds { partitions: 0 } } else { Purpose::TakesAway };
+        let enlarges = |enlarged: &CreateTopic| {
+            let now = self.on_ledger().topic(enlarged.id).map_or(0, |topic| topic.partitions.len());
+            Purpose::Adds { partitions: enlarged.partitions.len().saturating_sub(now) }
+        };
         match change.unnumbered() {
             _ if change.only_restricts() && !self.is_restricted_already(member, change) => Purpose::TakesAway,
             // A new sealing key counts as taking away, because it retires the previous key and needs a restart of its
@@ -233,10 +237,8 @@ impl SystemState {
             }
             SystemChange::CreateTopic(create) => Purpose::Adds { partitions: create.partitions.len() },
             SystemChange::PublishTopic(publish) => Purpose::Adds { partitions: publish.topic.partitions.len() },
-            SystemChange::AddPartitions(add) => {
-                let now = self.on_ledger().topic(add.topic.id).map_or(0, |topic| topic.partitions.len());
-                Purpose::Adds { partitions: add.topic.partitions.len().saturating_sub(now) }
-            }
+            SystemChange::AddPartitions(add) => enlarges(&add.topic),
+            SystemChange::RepeatTopic(repeat) => enlarges(&repeat.topic),
             SystemChange::AlterAccess(change) if change.removed.is_empty() => Purpose::Adds { partitions: 0 },
             SystemChange::InstallContract(_) => Purpose::Adds { partitions: 0 },
             SystemChange::OfferTopics(offer) => adds_if(offer.description.is_some()),

@@ -8,7 +8,8 @@
 //! | a topic's partition | [`exchange`], which calls the topic's WebAssembly contract if it has one (`custom`) |
 //! | `__system` | [`system`] |
 //!
-//! An organisation's private topics are registered in its [`home`] instead of on the system ledger.
+//! An organisation's private topics are registered in its [`home`] instead of on the system ledger. The home also keeps
+//! the organisation's [`decisions`] about the others.
 //!
 //! Two kinds of entry work the same on every ledger and are handled first: proofs of equivocation (`evidence`), and
 //! votes for the next epoch or on who may submit (`epochs`, `admissions`).
@@ -19,6 +20,7 @@ mod admissions;
 mod append_times;
 mod cards;
 mod custom;
+pub mod decisions;
 mod demands;
 mod differences;
 mod directory;
@@ -28,6 +30,7 @@ mod evidence;
 pub mod exchange;
 mod hiding;
 pub mod home;
+mod left_out;
 mod member_limits;
 mod modules;
 mod moves;
@@ -38,6 +41,7 @@ mod producers;
 mod publication;
 mod quarantine;
 mod read_permit;
+mod repetition;
 mod requests;
 mod retention;
 mod rights;
@@ -68,6 +72,7 @@ pub use exchange::{
     BATCHES_PER_REWRITE_MAX, ERASE_REASON_BYTES_MAX, Exchange, Involved, RECORDS_PER_BATCH_MAX, TIMESTAMP_AFTER_MAX_MS,
 };
 pub use hiding::{MEMBERS, Meeting, allows_meeting};
+pub use left_out::{CertifiedLeaf, LeftOutLeaf};
 pub use member_limits::Usage;
 pub use modules::{MODULE_BYTES_PER_ORGANISATION_MAX, Modules};
 pub use notice::{Notice, NoticeKind};
@@ -271,6 +276,11 @@ impl StateMachine {
                     return (outcome, Effects { config_changed: false, system });
                 }
                 if !leaves_a_quorum(system, replicas, entry) {
+                    return (Outcome::Rejected(Rejection::Invalid), Effects::default());
+                }
+                if let LedgerEntry::System(SystemChange::RepeatTopic(repeat)) = entry
+                    && !system.is_proved(call, repeat, &self.cluster, self.epochs.terms())
+                {
                     return (Outcome::Rejected(Rejection::Invalid), Effects::default());
                 }
                 let (outcome, system) = system.execute(call, entry);

@@ -493,6 +493,8 @@ impl SystemState {
                 self.access.check_offer(org, Some(partner), offer)
             }
             SystemChange::PublishTopic(publish) => self.check_publish(org, publish),
+            SystemChange::RepeatTopic(_) if !self.rules.keep_decisions() => Err(Rejection::Invalid),
+            SystemChange::RepeatTopic(repeat) => self.check_repeat(org, repeat),
             SystemChange::Consent(consent) => self.check_consent(org, *consent),
             SystemChange::Respond(respond) => self.check_response(org, respond),
             SystemChange::Numbered(numbered) if numbered.number <= self.last_numbered(org).0 => {
@@ -935,6 +937,7 @@ impl SystemState {
                 Some(SystemEvent::AccessChanged)
             }
             SystemChange::PublishTopic(publish) => Some(SystemEvent::TopicCreated(self.publish(owner, publish, call))),
+            SystemChange::RepeatTopic(repeat) => Some(self.repeat(owner, repeat, call)),
             SystemChange::Consent(consent) => {
                 Arc::make_mut(&mut self.consents).note(owner, *consent);
                 Some(SystemEvent::AccessChanged)

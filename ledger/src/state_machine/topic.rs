@@ -244,7 +244,7 @@ impl Topic {
         (next != *in_force).then(|| Config { version: in_force.version + 1, ..next })
     }
 
-    /// The topic that a system ledger leaf created, published or added partitions to. `owner` is the organisation of
+    /// The topic that a system ledger leaf created, published, repeated or added partitions to. `owner` is the organisation of
     /// the leaf's origin.
     pub fn from_leaf(owner: &OrgId, leaf: &Leaf) -> Option<Topic> {
         match (&leaf.entry, leaf.outcome) {
@@ -256,6 +256,9 @@ impl Topic {
             }
             (LedgerEntry::System(SystemChange::PublishTopic(publish)), Outcome::Recorded) => {
                 Some(Topic::new(owner.clone(), &publish.topic, publish.created_ms, leaf.height))
+            }
+            (LedgerEntry::System(SystemChange::RepeatTopic(repeat)), Outcome::Recorded) => {
+                Some(Topic::new(owner.clone(), &repeat.topic, repeat.created_ms, leaf.height))
             }
             _ => None,
         }

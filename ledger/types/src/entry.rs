@@ -25,7 +25,7 @@ pub use crate::receive::{Receive, ReceiveAgain};
 pub use crate::request::Retrieve;
 pub use crate::system::{
     AddPartitions, Beginning, Consent, CreateTopic, Founders, MovePartitions, Numbered, Policy, PublishTopic,
-    SystemChange,
+    RepeatTopic, SystemChange,
 };
 
 /// One statement on a ledger. The state machine of the ledger decides its [`Outcome`](crate::Outcome).

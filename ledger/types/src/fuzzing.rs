@@ -429,6 +429,12 @@ pub fn sample_entries() -> Vec<LedgerEntry> {
             settings: topic.settings.clone(),
             placements: vec![(0, vec![NodeId(2)])],
         })),
+        LedgerEntry::System(SystemChange::RepeatTopic(Box::new(crate::entry::RepeatTopic {
+            topic: topic.clone(),
+            created_ms: 9,
+            settings: topic.settings.clone(),
+            proof: Bytes::from_static(b"a proof"),
+        }))),
         LedgerEntry::System(SystemChange::Consent(crate::entry::Consent { topic: topic.id, given: true })),
         LedgerEntry::System(SystemChange::Respond(crate::acceptance::Respond {
             owner: org("acme"),

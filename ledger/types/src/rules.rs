@@ -27,7 +27,8 @@
 //!   change of the network that could be a replay must name a role.
 //! - **0.5** adds: rewrites are copied before they are sequenced; a node that is asked for its deferred evidence
 //!   reports when that evidence is not sequenced in time; a reader's choices change one at a time; a node gives its
-//!   organisation's other nodes the blocks of deleted topics.
+//!   organisation's other nodes the blocks of deleted topics; organisations keep their own decisions, and repeat the
+//!   topics that a takeover has left out.
 //!
 //! # How a ledger switches to newer rules
 //! The ledger's replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of
@@ -372,6 +373,12 @@ impl Rules {
 
     /// An organisation's ledger can change one of a reader's choices about a topic without replacing the others.
     pub fn change_single_choices(self) -> bool {
+        self >= Rules::FIFTH
+    }
+
+    /// An organisation's ledger keeps what the organisation has decided on the system ledger, and an owner can repeat a
+    /// topic that a takeover has left out.
+    pub fn keep_decisions(self) -> bool {
         self >= Rules::FIFTH
     }
 

@@ -3,6 +3,7 @@
 //! They concern the network's members, its topics, the topics' placement, and who may use the topics.
 
 mod ordering;
+mod repeating;
 
 use crate::acceptance::Respond;
 use crate::access::{AlterAccess, AlterSettings, AskAccess, DeclineAccess, OfferTo, OfferTopics};
@@ -20,6 +21,7 @@ use crate::{codec_enum, codec_struct};
 use alloc::{boxed::Box, string::String, vec::Vec};
 
 pub use ordering::{Consent, Numbered, PublishTopic};
+pub use repeating::RepeatTopic;
 
 /// A change of the system ledger, by the organisation whose node signed the envelope.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +72,8 @@ pub enum SystemChange {
     HideMembers(bool),
     /// The owner advertises topics to one organisation.
     OfferTo(OfferTo),
+    /// The owner puts back a topic, or partitions of it, that a takeover has left out.
+    RepeatTopic(Box<RepeatTopic>),
 }
 codec_enum!(SystemChange {
     1 => CreateTopic(it),
@@ -95,6 +99,7 @@ codec_enum!(SystemChange {
     22 => PublishCard(it),
     23 => HideMembers(it),
     24 => OfferTo(it),
+    25 => RepeatTopic(it),
 });
 
 /// A new topic: its name, settings and placement.

@@ -73,6 +73,40 @@ pub(super) struct Alert {
     pub rest: BTreeMap<String, Value>,
 }
 
+/// An organisation's topics and grants, as `waybill apply` sees them. Its lists are left out if they are empty, so the
+/// topics that a check expects show whether the answer is understood.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Declaration {
+    pub topic: Vec<DeclaredTopic>,
+    pub partner: Vec<DeclaredPartner>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct DeclaredTopic {
+    pub name: String,
+    pub partitions: i32,
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct DeclaredPartner {
+    pub name: String,
+    #[serde(default)]
+    pub grant: Vec<DeclaredGrant>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct DeclaredGrant {
+    pub topics: String,
+}
+
+#[derive(Deserialize)]
+struct Current {
+    declaration: Declaration,
+}
+
 #[derive(Deserialize)]
 struct Verified {
     valid: bool,
@@ -201,6 +235,11 @@ impl Verdict<'_> {
     pub(super) fn alerts(&mut self, node: Node) -> Result<Vec<Alert>, Finding> {
         let path = "/v1/alerts?format=json";
         parse_lines(&self.page(node, path)?, node, path)
+    }
+
+    pub(super) fn declaration(&mut self, node: Node) -> Result<Declaration, Finding> {
+        let path = "/v1/declaration";
+        parse::<Current>(&self.page(node, path)?, node, path).map(|current| current.declaration)
     }
 
     pub(super) fn files(&mut self, node: Node, folder: &Folder) -> Result<Vec<ListedFile>, Finding> {

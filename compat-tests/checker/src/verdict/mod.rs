@@ -13,10 +13,12 @@
 //! | `stores` | what disks, buckets and databases have, and what erasures' confirmations say of them | 5, 6, 8, 9, 10 |
 //! | `receipts` | that audits are complete and agree, and that receipts prove them | 2, 11 |
 //! | `health` | readiness, alerts and logs | 13 |
+//! | `decisions` | that owners' topics, settings and revocations are as their operators have left them | 14 |
 //!
 //! `answers` parses what nodes and commands say.
 
 mod answers;
+mod decisions;
 mod health;
 mod reading;
 mod receipts;
@@ -109,6 +111,7 @@ pub struct Store {
 pub fn judge(network: &mut dyn Network, setup: &Setup) -> Vec<Finding> {
     let mut verdict = Verdict::new(network, setup);
     verdict.patiently(Verdict::check_readiness);
+    verdict.patiently(Verdict::check_decisions);
     verdict.patiently(Verdict::check_confirmations);
     verdict.check_stores();
     verdict.patiently(Verdict::check_copies);

@@ -33,6 +33,7 @@ impl Canned {
             ("/v1/alerts", String::new()),
             ("/v1/erasures", "[]".to_owned()),
             ("/v1/audit", audit("received")),
+            ("/v1/declaration", declaration(1, "60000")),
         ];
         Canned {
             history: History { logs: vec![log_of(vec![kept(0, "a")])], ..History::default() },
@@ -59,6 +60,13 @@ impl Canned {
 fn audit(level: &str) -> String {
     let levels = json!({"globex": {level: {"complete": true, "time_ms": 1, "records": 1}}});
     json!({"partition": 0, "first_offset": 0, "last_offset": 0, "sender": "acme", "organisations": levels}).to_string()
+}
+
+/// acme's one topic, which globex may read.
+fn declaration(partitions: i32, retention_ms: &str) -> String {
+    let topic = json!({"name": "t", "partitions": partitions, "settings": {"retention.ms": retention_ms}});
+    let partner = json!({"name": "globex", "grant": [{"topics": "t", "access": "read"}]});
+    json!({"declaration": {"topic": [topic], "partner": [partner]}}).to_string()
 }
 
 impl Network for Canned {
@@ -116,6 +124,8 @@ fn an_answer_that_is_empty_refused_or_unparsable_is_a_finding() {
         ("/v1/erasures", 404, "[]", Kind::Unanswered),
         ("/v1/alerts", 200, "{}", Kind::Unanswered),
         ("/v1/alerts", 503, "", Kind::Unanswered),
+        ("/v1/declaration", 200, "{}", Kind::Unanswered),
+        ("/v1/declaration", 200, r#"{"declaration": {}}"#, Kind::Undone),
     ] {
         let kinds = Canned::healthy().with(path, status, body).kinds();
         assert!(kinds.contains(&kind), "{path} answers {status} {body:?}: {kinds:?}");
@@ -162,5 +172,21 @@ fn a_full_disk_excuses_a_receipt_only_with_an_alert_and_only_if_the_record_may_b
             network.history.logs[0].begin_short_retention();
         }
         assert_eq!(network.kinds().contains(&Kind::Unsigned), is_unsigned, "{alerts:?}, {expires}");
+    }
+}
+
+#[test]
+fn each_decision_that_the_owners_node_has_forgotten_is_a_finding() {
+    let decisions: [(fn(&mut Log), bool); 5] = [
+        (|log| log.retention_ms = Some(60_000), false),
+        (|log| log.retention_ms = Some(70_000), true),
+        (|log| log.partitions = 2, true),
+        (|log| log.is_deleted = true, true),
+        (|log| log.confirm_revocation("globex"), true),
+    ];
+    for (number, (decide, is_undone)) in decisions.into_iter().enumerate() {
+        let mut network = Canned::healthy();
+        decide(&mut network.history.logs[0]);
+        assert_eq!(network.kinds().contains(&Kind::Undone), is_undone, "decision {number}");
     }
 }

@@ -5,6 +5,7 @@
 mod commands;
 mod hub;
 mod joined;
+mod lost_changes;
 mod upgrading;
 
 use std::time::{Duration, SystemTime};

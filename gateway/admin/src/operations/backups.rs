@@ -12,7 +12,9 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_node::backup::{BackupRequest, BeginError, Completed, REQUEST_BYTES_MAX, Run};
+use waybill_node::backup::{
+    BackupRequest, BeginError, Completed, REQUEST_BYTES_MAX, Reopening, ReopeningError, Run, describe_grant,
+};
 use waybill_types::{Codec, plural};
 
 /// The query that leaves partners' batches out of a backup.
@@ -71,8 +73,13 @@ pub enum BackedUpError {
 
 /// The operator's confirmation that a restored node may serve partners, and serve the batches that it has received,
 /// although it has not caught up.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Confirming {}
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Confirming {
+    /// The grants that are revoked instead of reopened. Each is a partner, or a partner and its grant's topics as in
+    /// `globex:orders`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except: Vec<String>,
+}
 
 /// Why a restore was not confirmed.
 #[derive(Debug, thiserror::Error)]
@@ -80,9 +87,9 @@ pub enum ConfirmingError {
     /// This node was not restored from a backup.
     #[error("this node was not restored from a backup: there is nothing to confirm")]
     NotRestored,
-    /// The confirmation could not be written to disk.
-    #[error("the confirmation cannot be stored: {0}")]
-    NotStored(#[source] io::Error),
+    /// A grant could not be left out, or the confirmation could not be stored.
+    #[error(transparent)]
+    Failed(#[from] ReopeningError),
 }
 
 pub(super) async fn send(mut call: Call) -> Reply {
@@ -152,26 +159,34 @@ impl AdminCommand for Confirming {
     }
 
     fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
-        Box::pin(confirm(broker))
+        Box::pin(confirm(broker, self.except))
     }
 }
 
-async fn confirm(broker: Arc<Broker>) -> Result<String, ConfirmingError> {
-    if broker.restore_catch_up.predecessor().is_none() {
+async fn confirm(broker: Arc<Broker>, except: Vec<String>) -> Result<String, ConfirmingError> {
+    let mut reopening = Reopening::find(&broker.ledgers.consensus, &broker.restore_catch_up);
+    if reopening.is_empty() && broker.restore_catch_up.predecessor().is_none() {
         return Err(ConfirmingError::NotRestored);
     }
-    let count = broker.restore_catch_up.withheld(&broker.ledgers.consensus).len();
-    if count == 0 {
+    if reopening.is_empty() && except.is_empty() {
         return Ok("this node has caught up, and serves partners already".into());
     }
-    broker.restore_catch_up.confirm().await.map_err(ConfirmingError::NotStored)?;
+    let revoked = reopening.confirm(&broker.ledgers, &broker.restore_catch_up, &except).await?;
     broker.files.read_names_again();
+    let Reopening { partitions, grants, .. } = reopening;
     tracing::warn!(
-        partitions = count,
+        partitions,
+        grants = grants.len(),
         "an operator has confirmed that partners are served before this node has caught up"
     );
-    Ok(format!(
-        "partners are served from {}, and so are the batches received there",
-        plural::count(count, "more partition")
-    ))
+    let mut lines = vec![match partitions {
+        0 => "the restore is confirmed".to_owned(),
+        _ => format!(
+            "partners are served from {}, and so are the batches received there",
+            plural::count(partitions, "more partition")
+        ),
+    }];
+    lines.extend(grants.iter().map(|grant| format!("  reopened: {}", describe_grant(grant))));
+    lines.extend(revoked.iter().map(|grant| format!("  left out, and revoked: {}", describe_grant(grant))));
+    Ok(lines.join("\n"))
 }

@@ -14,7 +14,7 @@ use waybill_connector::Connector;
 use waybill_node::contracts::payloads::Checker;
 use waybill_node::controller::{self, PayloadWork};
 use waybill_node::deletion::{cleaner, cutting, retention};
-use waybill_node::health::disk;
+use waybill_node::health::{Kind, Problem, disk};
 use waybill_node::policy::configuring;
 use waybill_node::reconcile::Reconciler;
 use waybill_node::{budgets, holds, introduction};
@@ -46,6 +46,11 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     tasks.restarting("ordering", ledgers.clone(), waybill_node::policy::ordering::run);
     tasks.restarting("schema-topics", ledgers.clone(), waybill_node::policy::schema_topics::run);
     tasks.restarting("forwarding", ledgers.clone(), waybill_node::registry::forwarding::run);
+    tasks.restarting("decisions", broker.clone(), |it| {
+        waybill_node::registry::decisions::run(it.ledgers.clone(), move |waiting| {
+            it.health.notices.set(Kind::Unpublished, (!waiting.is_empty()).then(|| Problem::unpublished(waiting)));
+        })
+    });
     if settings.hides_members {
         tasks.restarting_job("hiding", ledgers.clone(), waybill_node::registry::hiding::run);
     }

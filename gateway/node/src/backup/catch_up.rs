@@ -8,7 +8,8 @@
 //! - The system ledger needs no barrier, because a restore ends only when the node's copy has the change that admits
 //!   the node.
 //! - A ledger that was taken over without some organisation may lack entries that only that organisation knows, so only
-//!   the operator can end the wait there.
+//!   the operator can end the wait there. If that is the system ledger, or hidden members have proved that it was longer,
+//!   all partitions wait.
 //! - The operator must also end the wait on a ledger that no longer takes our entries, because its owner has left or
 //!   has ended our access.
 //! - Received batches wait only for their own partition, since an owner that still sequences entries there has not
@@ -161,7 +162,11 @@ impl RestoreCatchUp {
     /// Describes the partitions that this node [withholds](Self::withholds), among those that it follows or has
     /// received batches of.
     pub fn withheld(&self, node: &Node) -> Vec<String> {
-        let Some(shared) = &self.0 else { return Vec::new() };
+        self.withheld_ledgers(node).into_iter().map(|it| super::describe(&node.global().system(), it)).collect()
+    }
+
+    pub(super) fn withheld_ledgers(&self, node: &Node) -> BTreeSet<LedgerId> {
+        let Some(shared) = &self.0 else { return BTreeSet::new() };
         let mut behind = shared.state.read().behind.clone();
         behind.retain(|ledger| {
             let has_received = || {
@@ -172,7 +177,13 @@ impl RestoreCatchUp {
                 && !node.has_dropped(ledger.topic)
                 && (node.replica(*ledger).is_some_and(|replica| is_followed(&replica)) || has_received())
         });
-        behind.into_iter().map(|ledger| super::describe(&node.global().system(), ledger)).collect()
+        behind
+    }
+
+    /// Whether the operator has [confirmed](Self::confirm) this node's restore. A node that was not restored has nothing
+    /// to wait for, so this is true for it as well.
+    pub fn is_confirmed(&self) -> bool {
+        self.0.as_ref().is_none_or(|it| it.state.read().is_confirmed)
     }
 
     /// Records the operator's decision to serve partners from now on, even if the node has missed erasures or
@@ -210,7 +221,12 @@ impl RestoreCatchUp {
                     .or_log("the partition stays withheld")
                     .is_some_and(|takeovers| takeovers.iter().all(|it| it.without.is_empty()))
         };
-        let knows_revocations = node.is_hidden() || node.replica(LedgerId::SYSTEM).is_some_and(|it| is_whole(&it));
+        let knows_revocations = match node.is_hidden() {
+            // Our own lost node may have been the only one that had a revocation which the core has lost.
+            true => is_confirmed || !node.global().was_system_taken_over_since(backup_ms),
+            false => node.replica(LedgerId::SYSTEM).is_some_and(|it| is_whole(&it)),
+        };
+        let knows_revocations = knows_revocations && system.decisions().is_none_or(|it| !it.has_lost_entries());
         let mut barriers = Vec::new();
         for replica in self.behind(node).into_iter().filter(is_whole) {
             if !knows_revocations && !self.withholds_received(replica.ledger) {

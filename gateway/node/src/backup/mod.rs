@@ -19,6 +19,7 @@ mod chain;
 mod format;
 mod last;
 mod partition;
+mod reopening;
 mod run;
 mod selection;
 
@@ -28,6 +29,7 @@ pub use format::{
     REQUEST_BYTES_MAX, Signed, State,
 };
 pub use last::{Completed, LastBackup};
+pub use reopening::{Reopening, ReopeningError, describe_grant};
 pub use run::{Backups, BeginError, EXTRACT_FILE, OwnFile, REMOVAL_FILE, Run, S3_KEY_FILE};
 
 use waybill_ledger::state_machine::SystemState;

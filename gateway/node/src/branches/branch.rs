@@ -125,7 +125,7 @@ pub(super) fn restriction(entry: LedgerEntry, end: Offset) -> Option<LedgerEntry
 }
 
 /// Returns what we must submit again for one of our own entries in a branch, if anything.
-pub(super) fn repeated(node: &Node, entry: LedgerEntry, end: Offset) -> Option<LedgerEntry> {
+fn repeated(node: &Node, entry: LedgerEntry, end: Offset) -> Option<LedgerEntry> {
     let LedgerEntry::System(change) = &entry else { return restriction(entry, end) };
     match change {
         // The change is still queued on the organisation ledger, which forwards it again in the right order.

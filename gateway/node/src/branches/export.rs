@@ -20,13 +20,13 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use waybill_connector::Connector;
 use waybill_consensus::node::{Node, Stretch};
-use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
 use waybill_protocol::batch::read_for_receipt;
 use waybill_receipts::receipt::{ExportError, Extent, Selection, export_bundle, export_content_in_memory};
 use waybill_storage::files::{self, Readers};
 use waybill_tasks::blocking;
 use waybill_types::content::Opening;
-use waybill_types::{Codec, LedgerId, Offset, OrgId, codec_struct, hex};
+use waybill_types::{Codec, Header, LedgerId, Offset, OrgId, codec_struct, hex};
 
 use super::{Branch, Failure};
 
@@ -51,6 +51,16 @@ impl Content {
     pub fn file(&self, extension: &str) -> String {
         format!("{}/{}-{}.{extension}", self.dir, self.first, self.last)
     }
+
+    /// Whether the branch began with this ledger's first block. Its owner has then published the same ledger again.
+    pub fn is_of(&self, reader: &Reader) -> Result<bool, ReadError> {
+        Ok(reader.header(1)?.is_some_and(|first| self.dir.ends_with(&format!("-{}", short_hash(&first)))))
+    }
+}
+
+/// Names the first block of a branch.
+fn short_hash(header: &Header) -> String {
+    hex::encode(&header.hash().0[..4])
 }
 
 /// Writes a branch to a new directory below `parent`. Without a connector, the directory gets no records.
@@ -67,7 +77,7 @@ pub(super) async fn write(
     };
     let head = reader
         .header(reader.executed_height().min(branch.shared + 1))?
-        .map(|header| hex::encode(&header.hash().0[..4]))
+        .map(|header| short_hash(&header))
         .unwrap_or_default();
     let dir = format!("{}.{:.150}-{}-{head}", config.owner, config.topic, ledger.partition);
     let ours = node.clone();

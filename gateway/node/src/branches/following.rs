@@ -1,24 +1,26 @@
 //! Decides when a running node leaves a branch, and restarts the node to rewind its ledgers.
 
-use super::branch::repeated;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use waybill_ledger::global::CheckedListing;
-use waybill_ledger::state_machine::SystemState;
 
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use waybill_consensus::node::{Diverged, Node, REWINDS_FILE, Rewinds, SmallFile};
+use waybill_identity::Peer;
 use waybill_links::Service;
 use waybill_tasks::{Tasks, blocking};
-use waybill_types::{Codec, LedgerEntry, LedgerId};
+use waybill_types::{Codec, LedgerId};
 
+use super::hearing::{self, Answer, OldReleases, Question};
+use super::system::SystemBranch;
 use super::{Branch, Branches, Failure};
+use crate::backup::RestoreCatchUp;
 use crate::health::{Kind, Notices, Problem};
 use crate::log_limiter::LogLimiter;
-use waybill_types::plural::count;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// How often in a day the node leaves branches without an operator. Leaving restarts the node, so a partner must not be
@@ -33,8 +35,20 @@ pub struct Follower {
     rewinds: SmallFile,
     notices: Notices,
     keeps_erased: bool,
+    catch_up: RestoreCatchUp,
     /// The branches that the node has not left yet. `None` once the node is about to restart.
     pending: Mutex<Option<BTreeMap<LedgerId, Pending>>>,
+    /// What leaving them costs, as of the last look. It is kept apart, because `pending` is locked for long.
+    cost: parking_lot::Mutex<Option<BranchCost>>,
+}
+
+/// What a node loses by leaving its branches.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct BranchCost {
+    /// Whether the branches have no records, so that consumers lose nothing.
+    pub has_no_records: bool,
+    /// Our partitions that the system ledger has lost, and that cannot be published again before rules 0.5.
+    pub unpublishable: Vec<String>,
 }
 
 struct Pending {
@@ -42,6 +56,8 @@ struct Pending {
     /// The branch of the ledger that was taken over, followed by the partitions that depend on it. For an extract,
     /// there are only those partitions.
     branches: Vec<Branch>,
+    /// What else changes, if that ledger is the system ledger.
+    system: Option<SystemBranch>,
 }
 
 impl Pending {
@@ -49,25 +65,36 @@ impl Pending {
         let node = node.clone();
         blocking(move || {
             let Diverged { takeover, shared, extract } = &diverged;
-            if let Some(extract) = extract {
-                return Ok(Pending { branches: unknown_to(&node, extract.state())?, diverged });
+            let mut branches = Vec::new();
+            if extract.is_none() {
+                let replica = node.replica(takeover.last.ledger).ok_or("the topic was deleted")?;
+                branches.push(Branch::of_takeover(&node, &replica.reader, *shared, takeover.certified)?);
             }
-            let replica = node.replica(takeover.last.ledger).ok_or("the topic was deleted")?;
-            let branch = Branch::of_takeover(&node, &replica.reader, *shared, takeover.certified)?;
-            Ok(Pending { branches: with_dependants(&node, branch)?, diverged })
+            let is_system = takeover.last.ledger == LedgerId::SYSTEM;
+            let system = is_system.then(|| SystemBranch::read(&node, &diverged, &mut branches)).transpose()?;
+            Ok(Pending { diverged, branches, system })
         })
         .await
     }
 
-    /// Our own changes that a takeover has left out of our extract of the system ledger.
-    fn own_changes(&self) -> impl Iterator<Item = &LedgerEntry> {
-        self.diverged.extract.iter().flat_map(|extract| extract.own_left_out())
+    /// Whether the node may leave it unasked, because our organisation has signed nothing in it.
+    fn is_free(&self, node: &Node) -> bool {
+        // Rewinding a ledger that is cut also drops the receipts that we have kept from before the cut.
+        let is_free = |it: &Branch| it.own_entries == 0 && node.global().cut_at(it.reader.ledger()).height == 0;
+        self.system.as_ref().is_none_or(|system| system.own_entries == 0) && self.branches.iter().all(is_free)
     }
 
-    fn describe(&self) -> impl Iterator<Item = String> {
-        let own = Some(self.own_changes().count()).filter(|count| *count > 0);
-        let own = own.map(|own| format!("the system ledger: {} of ours", count(own, "change")));
-        own.into_iter().chain(self.branches.iter().map(Branch::to_string))
+    /// Whether the core has listed another extract since this was read. Owners may have published topics again.
+    fn is_outdated(&self, diverged: &Diverged) -> bool {
+        let size = |diverged: &Diverged| diverged.extract.as_ref().map(|extract| extract.tree_size());
+        size(&self.diverged) != size(diverged)
+    }
+
+    fn describe(&self) -> Vec<String> {
+        match &self.system {
+            Some(system) => system.describe(&self.branches),
+            None => self.branches.iter().map(Branch::to_string).collect(),
+        }
     }
 
     /// Halts the affected partitions. Partitions that depend on a branch of the system ledger have accepted writes
@@ -92,41 +119,22 @@ pub fn will_rewind(data_dir: &Path) -> bool {
     SmallFile::new(data_dir.join(REWINDS_FILE)).load::<Rewinds>().is_some_and(|rewinds| !rewinds.is_empty())
 }
 
-/// Returns a branch, followed by the branches that depend on it.
-///
-/// Each partition that was registered in a branch of the system ledger is returned too, as a branch from its first
-/// block. The exception is our own partitions that were private before, which are published again.
-pub fn with_dependants(node: &Node, branch: Branch) -> Result<Vec<Branch>, Failure> {
-    let ledger = branch.reader.ledger();
-    let shared = branch.shared;
-    let mut branches = vec![branch];
-    if ledger == LedgerId::SYSTEM {
-        branches.extend(unknown_to(node, &node.global().system_at(shared)?)?);
-    }
-    Ok(branches)
-}
-
-/// Returns our partitions that the given state of the system ledger does not know, each as a branch from its first
-/// block.
-fn unknown_to(node: &Node, system: &Arc<SystemState>) -> Result<Vec<Branch>, Failure> {
-    let system = system.with_home(&node.organisation().home());
-    let mut replicas = node.replicas();
-    replicas.retain(|replica| replica.ledger != LedgerId::SYSTEM && system.membership(replica.ledger).is_none());
-    Ok(replicas.iter().map(|replica| Branch::after(node, &replica.reader, 0)).collect::<Result<_, _>>()?)
-}
-
 impl Follower {
-    /// Starts the follower's task, and the service through which other followers show us their branches.
+    /// Starts the follower's task, and the services through which nodes show each other their branches.
     pub fn start(
         branches: Branches,
         data_dir: &Path,
         notices: Notices,
         keeps_erased: bool,
+        catch_up: RestoreCatchUp,
         tasks: &Tasks,
     ) -> Arc<Self> {
         let rewinds = SmallFile::new(data_dir.join(REWINDS_FILE));
-        let follower =
-            Arc::new(Follower { branches, rewinds, notices, keeps_erased, pending: Mutex::new(Some(BTreeMap::new())) });
+        let pending = Mutex::new(Some(BTreeMap::new()));
+        let cost = parking_lot::Mutex::default();
+        let follower = Arc::new(Follower { branches, rewinds, notices, keeps_erased, catch_up, pending, cost });
+        let showing = follower.clone();
+        follower.node().services().register(Service::LeftOut, move |from, request| showing.clone().show(from, request));
         let hearing = follower.clone();
         follower.node().services().register(Service::Branch, move |from, request| {
             let follower = hearing.clone();
@@ -148,12 +156,18 @@ impl Follower {
         Ok(self.leave(|_| true).await?.then(|| self.branches.dir()))
     }
 
+    /// What leaving all branches would cost, or `None` if there is no branch.
+    pub fn cost(&self) -> Option<BranchCost> {
+        self.cost.lock().clone()
+    }
+
     fn node(&self) -> &Node {
         &self.branches.ledgers.consensus
     }
 
     async fn run(self: Arc<Self>) {
         let failures = LogLimiter::default();
+        let mut old_releases = OldReleases::new();
         loop {
             waybill_tasks::tick(LOOK_EVERY).await;
             let rounds = [
@@ -162,6 +176,7 @@ impl Follower {
                 if self.keeps_erased { Ok(()) } else { self.branches.carry_out_erasures().await },
                 self.look().await,
                 self.branches.tell_successors().await,
+                self.branches.hear_partners(self.catch_up.is_confirmed(), &mut old_releases).await,
             ];
             for error in rounds.into_iter().filter_map(Result::err) {
                 if let Some(count) = failures.due((), Instant::now()) {
@@ -171,17 +186,35 @@ impl Follower {
         }
     }
 
+    /// Answers a successor's [question](hearing).
+    async fn show(self: Arc<Self>, from: Peer, request: Bytes) -> Option<Bytes> {
+        let question = Question::from_bytes(&request).ok()?;
+        let node = self.node().clone();
+        let pending = self.pending.lock().await.as_ref()?.get(&LedgerId::SYSTEM).map(|it| it.diverged.clone());
+        let terms = node.global().terms_of(LedgerId::SYSTEM)?;
+        let has_followed = terms.of(question.replicas.epoch).is_some_and(|it| *it.membership == question.replicas);
+        let has_told = self.branches.state.lock().await.untold.iter().all(|(successor, _)| *successor != from.node);
+        if !has_told || !has_followed && pending.is_none() {
+            return Some(Answer::None.to_bytes());
+        }
+        let extract = pending.and_then(|diverged| diverged.extract);
+        let leaves = blocking(move || hearing::answer(&node, &from.org, &question, extract.as_deref())).await;
+        let leaves = leaves.inspect_err(|error| tracing::error!(%error, "a successor is not shown its lost entries"));
+        Some(leaves.ok().to_bytes())
+    }
+
     async fn look(&self) -> Result<(), Failure> {
         let node = self.node();
         let mut guard = self.pending.lock().await;
         let Some(pending) = guard.as_mut() else { return Ok(()) };
         let exists = |ledger| ledger == LedgerId::SYSTEM || node.replica(ledger).is_some();
-        pending.retain(|ledger, _| exists(*ledger));
+        let all = node.diverged();
+        pending.retain(|ledger, _| exists(*ledger) && all.iter().any(|it| it.takeover.last.ledger == *ledger));
         let known = pending.len();
-        for diverged in node.diverged() {
+        for diverged in all {
             let ledger = diverged.takeover.last.ledger;
             let successor = diverged.takeover.successor.node;
-            if !pending.contains_key(&ledger) && exists(ledger) {
+            if pending.get(&ledger).is_none_or(|known| known.is_outdated(&diverged)) && exists(ledger) {
                 let found = Pending::read(node, diverged).await?;
                 if found.diverged.extract.is_none() {
                     self.branches.note_restrictions(successor, found.branches[0].clone()).await?;
@@ -190,6 +223,11 @@ impl Follower {
             }
         }
         let all: Vec<_> = pending.values().flat_map(Pending::describe).collect();
+        let systems = pending.values().filter_map(|pending| pending.system.as_ref());
+        *self.cost.lock() = (!pending.is_empty()).then(|| BranchCost {
+            has_no_records: pending.values().flat_map(|it| &it.branches).all(|branch| branch.offsets.is_empty()),
+            unpublishable: systems.flat_map(|system| system.unpublishable.clone()).collect(),
+        });
         self.notices.set(Kind::LeftOut, (!all.is_empty()).then(|| Problem::left_out(all)));
         // Wait until a pass finds no new branch, so that one restart covers all partitions of a successor.
         let is_complete = pending.len() == known;
@@ -198,22 +236,9 @@ impl Follower {
         let now_ms = node.clock().now_ms();
         let lately = self.branches.state.lock().await.left_ms.iter().filter(|at_ms| now_ms < **at_ms + DAY_MS).count();
         if is_complete && lately < UNASKED_PER_DAY_MAX {
-            // Rewinding a ledger that is cut also drops the receipts that we have kept from before the cut.
-            let is_free =
-                |branch: &Branch| branch.own_entries == 0 && node.global().cut_at(branch.reader.ledger()).height == 0;
-            self.leave(|pending| pending.own_changes().next().is_none() && pending.branches.iter().all(is_free))
-                .await?;
+            self.leave(|pending| pending.is_free(node)).await?;
         }
         Ok(())
-    }
-
-    /// Replaces our extract of the system ledger, and notes which of our changes are to be submitted again.
-    async fn follow_extract(&self, extract: Arc<CheckedListing>) -> Result<(), Failure> {
-        let again = extract.own_left_out().filter_map(|entry| repeated(self.node(), entry.clone(), 0));
-        let again: Vec<_> = again.map(|entry| (LedgerId::SYSTEM, entry)).collect();
-        self.branches.change(|state| state.repeated.extend(again)).await?;
-        let global = self.node().global().clone();
-        Ok(blocking(move || global.adopt(&extract)).await?)
     }
 
     /// Leaves the branches that `is_chosen` selects, and restarts the node. Returns false if it selects none.
@@ -221,14 +246,14 @@ impl Follower {
         let mut guard = self.pending.lock().await;
         let mut branches = Vec::new();
         let mut rewinds = Rewinds::new();
-        let mut extract = None;
+        let mut system = None;
         for pending in guard.iter_mut().flat_map(BTreeMap::values_mut).filter(|pending| is_chosen(pending)) {
             pending.halt(self.node()).await?;
             *pending = Pending::read(self.node(), pending.diverged.clone()).await?;
             if !is_chosen(pending) {
                 continue;
             }
-            extract = extract.or(pending.diverged.extract.clone());
+            system = system.or(pending.system.clone());
             branches.extend(pending.branches.iter().cloned());
             rewinds.extend(
                 pending
@@ -237,8 +262,12 @@ impl Follower {
                     .map(|it| (it.reader.ledger(), it.shared.min(pending.diverged.takeover.certified))),
             );
         }
-        if branches.is_empty() && extract.is_none() {
+        if branches.is_empty() && system.is_none() {
             return Ok(false);
+        }
+        if let Some(system) = &system {
+            rewinds.extend(&system.rewinds);
+            system.keep_decisions(&self.branches).await?;
         }
         self.branches.keep(&branches).await?;
         self.branches.release_payloads(&branches).await?;
@@ -250,8 +279,8 @@ impl Follower {
             })
             .await?;
         self.rewinds.store(&rewinds).await?;
-        if let Some(extract) = extract {
-            self.follow_extract(extract).await?;
+        if let Some(system) = system {
+            system.adopt_extract(self.node()).await?;
         }
         *guard = None;
         let destroyed = self.branches.destroy_exported().await;

@@ -8,17 +8,24 @@
 //! The node leaves a branch without an operator's command only if its organisation has signed nothing in the branch.
 //! Otherwise a partner could use a takeover to roll back our entries.
 //!
+//! Our own changes in a branch of the system ledger are not lost: they are among our
+//! [decisions](crate::registry::decisions), and are published again.
+//!
 //! | module | job |
 //! |---|---|
 //! | `branch` | summarises what a branch contains |
 //! | `export` | writes a branch to files |
 //! | `restrictions` | keeps a branch's erasures, revocations and holds in force |
+//! | `hearing` | at a successor: asks partners for the restrictions that its takeover has left out |
+//! | `system` | finds what else depends on a branch of the system ledger |
 //! | `following` | decides when a running node leaves a branch |
 
 mod branch;
 mod export;
 mod following;
+mod hearing;
 mod restrictions;
+mod system;
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -37,8 +44,9 @@ use crate::branch_points::{BranchPoint, BranchPoints};
 use crate::ledgers::Ledgers;
 pub use branch::Branch;
 use export::Content;
-pub use following::{Follower, will_rewind, with_dependants};
+pub use following::{BranchCost, Follower, will_rewind};
 use restrictions::ShownBranch;
+pub use system::{follow_during_restore, with_dependants};
 
 /// The directory of the branches' files in a data directory.
 pub const DIR: &str = "branches";
@@ -63,7 +71,7 @@ pub struct Branches {
 struct State {
     /// Our entries that are yet to be submitted again, in their order.
     repeated: Vec<(LedgerId, LedgerEntry)>,
-    /// The hashes of the blocks from which this node, as a successor, has already taken such entries.
+    /// The hashes of the blocks and leaves from which this node, as a successor, has already taken such entries.
     heard: BTreeSet<Digest>,
     /// The messages that we still have to deliver to successors.
     untold: Vec<(NodeId, Bytes)>,
@@ -175,7 +183,12 @@ impl Branches {
         let node = self.ledgers.consensus.clone();
         let ledger = shown.start.ledger;
         // Errors must be returned: the follower shows the blocks again after an error, but never after a success.
-        let mut found = blocking(move || restrictions::ours_in(&node, &shown)).await?;
+        self.take_back(ledger, blocking(move || restrictions::ours_in(&node, &shown)).await?).await
+    }
+
+    /// Queues our lost restrictions to be submitted again. Each list comes with the hash of its block or leaf, and is
+    /// taken only once, so that a partner cannot replay it after a new grant.
+    async fn take_back(&self, ledger: LedgerId, mut found: Vec<(Digest, Vec<LedgerEntry>)>) -> Result<(), Failure> {
         let heard = self.state.lock().await.heard.clone();
         found.retain(|(block, _)| !heard.contains(block));
         if found.is_empty() {
@@ -207,7 +220,8 @@ impl Branches {
         Ok(())
     }
 
-    /// Deletes the exported files with records whose offsets the ledger has skipped and has since erased.
+    /// Deletes the exported files with records that the ledger has since erased. It has either skipped their offsets, or
+    /// has the same records there.
     async fn carry_out_erasures(&self) -> Result<(), Failure> {
         let kept = self.state.lock().await.content.clone();
         for content in kept {
@@ -226,13 +240,15 @@ impl Branches {
         Ok(())
     }
 
-    fn is_erased(&self, Content { ledger, sender, first, last, .. }: &Content) -> Result<bool, Failure> {
+    fn is_erased(&self, content: &Content) -> Result<bool, Failure> {
+        let Content { ledger, sender, first, last, .. } = content;
         let Some(replica) = self.ledgers.consensus.replica(*ledger) else { return Ok(false) };
         for erasure in replica.reader.erasures().iter() {
             if erasure.sender.as_ref().is_none_or(|eraser| eraser == sender)
                 && erasure.first <= *last
                 && *first <= erasure.last
-                && replica.reader.entry_at(erasure.last.min(*last))?.is_some_and(|entry| entry.is_gap())
+                && (content.is_of(&replica.reader)?
+                    || replica.reader.entry_at(erasure.last.min(*last))?.is_some_and(|entry| entry.is_gap()))
             {
                 return Ok(true);
             }

@@ -49,7 +49,7 @@ impl OwnLedgers {
         let is_shown = org == self.node.org() || system.shows_topic(org, ledger.topic);
         let replica = self.node.replica(ledger).filter(|_| is_shown).ok_or(Refusal::UnknownLedger)?;
         let config = replica.reader.config().ok_or(Refusal::NotReached)?;
-        if (self.is_behind)(ledger) && org != self.node.org() {
+        if org != self.node.org() && ((self.is_behind)(ledger) || system.awaits_word_from(org)) {
             return Err(Refusal::NotReached);
         }
         // The owner's revocation applies at once, even before the partition has sequenced it.

@@ -36,7 +36,7 @@ pub use quorums::{Awaited, Quorums, Stall, Unwritable, WaitError};
 pub use safety::{cost_of_a_lost_disk, risk_to_system_ledger};
 pub use waybill_consensus::node::{CLOCK_OFFSET_MS_MAX, Waiter};
 
-use crate::backup::{RestoreCatchUp, describe};
+use crate::backup::{Reopening, RestoreCatchUp, describe};
 use crate::ledgers::Ledgers;
 use crate::reconcile::{Reconciler, Status};
 use catch_up::Stage;
@@ -126,6 +126,7 @@ impl Monitor {
         let failed = node.tasks().failed();
         let unwritable = self.quorums.unwritable();
         let withheld = self.restore_catch_up.withheld(node);
+        let reopening = Reopening::find(node, &self.restore_catch_up);
         let system = self.ledgers.system();
         let is_removed = system.roster().are_we_removed();
         let exists = |ledger: LedgerId| ledger == LedgerId::SYSTEM || system.topic(ledger.topic).is_some();
@@ -146,7 +147,7 @@ impl Monitor {
             (!failing.is_empty()).then(|| Problem::stores_failing(&failing)),
             (shortfall.awaited + shortfall.at_partners > 0).then(|| Problem::payloads_missing(shortfall)),
             (shortfall.lost > 0).then(|| Problem::payloads_lost(shortfall.lost)),
-            (!withheld.is_empty()).then(|| Problem::restored(&withheld)),
+            (!reopening.is_empty()).then(|| Problem::restored(&withheld, &reopening)),
             self.audit_log_fails.load(Ordering::Relaxed).then(Problem::audit_log_failing),
             (!stalled.is_empty()).then(|| Problem::stalled(stalled)),
             node.time().doubt().map(|doubt| Problem::time_doubted(doubt, self.ledgers.now_ms())),

@@ -1,6 +1,7 @@
 //! Lists what can be wrong with a node, in the words that `/readyz`, the log and the web page use.
 
 use super::{Peer, Unwritable};
+use crate::backup::Reopening;
 use crate::reconcile::{Copying, Refusing, Shortfall};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -94,6 +95,8 @@ pub enum Kind {
     NeedsTakeover,
     /// A takeover has left out blocks that the node has.
     LeftOut,
+    /// A takeover has left out changes of its organisation, and the system ledger does not have them again yet.
+    Unpublished,
     /// One of its certificates expires soon.
     CertificateExpires,
 }
@@ -253,16 +256,40 @@ impl Problem {
         Self::new(Kind::PayloadsLost, text)
     }
 
-    pub(super) fn restored(withheld: &[String]) -> Self {
-        let more = if withheld.len() > TOPICS_NAMED_MAX { "; and more" } else { "" };
+    pub(super) fn restored(withheld: &[String], reopening: &Reopening) -> Self {
+        let mut effects = Vec::new();
+        if !withheld.is_empty() {
+            let more = if withheld.len() > TOPICS_NAMED_MAX { "; and more" } else { "" };
+            effects.push(format!(
+                "serves partners nothing of {}, and may withhold the partners' batches there from its clients, until it has \
+                 caught up on erasures and revocations ({}{more})",
+                count(withheld.len(), "partition"),
+                withheld[..withheld.len().min(TOPICS_NAMED_MAX)].join("; ")
+            ));
+        }
+        if reopening.changes > 0 {
+            let changes = count(reopening.changes, "change");
+            effects.push(format!("does not publish {changes} of access again, which a takeover has left out"));
+        }
+        if !reopening.partners.is_empty() {
+            let partners = some_of(reopening.partners.iter().map(OrgId::to_string).collect());
+            effects.push(format!("serves nothing to {partners}, whose release cannot show lost revocations"));
+        }
         let text = format!(
-            "this node was restored from a backup, and serves partners nothing of {}, and may withhold the partners' \
-             batches there from its clients, until it has caught up on erasures and revocations ({}{more}): bring back their replicas, or \
-             serve them as they are with `waybill restore --confirm`",
-            count(withheld.len(), "partition"),
-            withheld[..withheld.len().min(TOPICS_NAMED_MAX)].join("; ")
+            "this node was restored from a backup, and {}: unless that ends when partners are back, check the grants that \
+             `waybill recover` lists, and reopen them with `waybill restore --confirm`",
+            effects.join(", and ")
         );
         Self::new(Kind::Restored, text)
+    }
+
+    /// Each line names a change, and says what it waits for.
+    pub fn unpublished(changes: Vec<String>) -> Self {
+        let text = format!(
+            "a takeover has left changes of ours out of the system ledger, and partners do not have them again yet: {}",
+            some_of(changes)
+        );
+        Self::new(Kind::Unpublished, text)
     }
 
     pub(super) fn peers_away(away: &[&Peer]) -> Self {

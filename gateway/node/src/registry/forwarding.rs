@@ -8,7 +8,7 @@
 //! ```
 //! Other writers serve the batches that they have sent, so a restriction is complete only once they know of it.
 
-use super::{member_limits, queue, reaches_system, write};
+use super::{decisions, member_limits, queue, reaches_system, write};
 use crate::ledgers::{Ledgers, when_ready};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
@@ -77,7 +77,8 @@ pub async fn run(ledgers: Ledgers) {
         changes.borrow_and_update();
         let system = ledgers.system();
         let pending = count_pending(&ledgers, &system);
-        let next = system.queued().next().cloned();
+        let next =
+            system.queued().next().filter(|it| !decisions::waits_for_topic(&system, &it.numbered.change)).cloned();
         if let Some(next) = next {
             let number = next.numbered.number;
             let settled = ledgers.watch(ledgers.consensus.organisation_status(), || {
@@ -192,7 +193,7 @@ pub fn pending(system: &SystemState) -> Vec<Pending> {
     forwarded.chain(system.queued()).map(told).collect()
 }
 
-fn describe(system: &SystemState, change: &SystemChange) -> String {
+pub(super) fn describe(system: &SystemState, change: &SystemChange) -> String {
     let name = |id| system.topic(id).map_or("a deleted topic", |topic| &topic.name);
     let grant = |grant: &Grant, is_added: bool| {
         let partner = grant.partner.as_ref().map_or("every partner", OrgId::as_str);

@@ -9,10 +9,12 @@
 //! | [`hiding`] | votes to hide members from each other, if the configuration says so |
 //! | `apart` | keeps a change from showing hidden members to each other |
 //! | [`forwarding`] | queues changes of access, and takes them to the system ledger in order |
+//! | [`decisions`] | keeps our own copy of our changes, and repeats those that a takeover leaves out |
 //!
 //! Code that only reads needs none of this, because [`Ledgers::system`] answers for both ledgers.
 
 mod apart;
+pub mod decisions;
 pub mod forwarding;
 pub mod hiding;
 pub mod member_limits;
@@ -25,6 +27,7 @@ use crate::ledgers::Ledgers;
 use crate::{hurrying, names};
 use tokio::time::Instant;
 use waybill_ledger::organisation::{Answer, Command};
+use waybill_ledger::state_machine::decisions::DecisionStep;
 use waybill_ledger::state_machine::home::{HomeAnswer, HomeCommand, HomeStep};
 use waybill_ledger::state_machine::{Ordering, SystemState, Topic, conditions};
 use waybill_protocol::error::{Failure, Refusal};
@@ -53,6 +56,20 @@ async fn route(ledgers: &Ledgers, mut change: SystemChange, deadline: Instant) -
     }
     if change.is_numbered() {
         return forwarding::order(ledgers, change, deadline).await;
+    }
+    if let Some(id) = topic_of(&change).filter(|id| system.lost_topics().any(|topic| topic.id == *id)) {
+        let is_on_ledger = system.on_ledger().topic(id).is_some();
+        match &change {
+            SystemChange::DeleteTopic(_) | SystemChange::AlterSettings(_) if is_on_ledger => {}
+            SystemChange::DeleteTopic(_) => {
+                let deleted = decisions::decide(ledgers, DecisionStep::Delete(id)).await;
+                return deleted.map(|()| Outcome::Recorded).map_err(|it| Failure::new(Refusal::RequestTimedOut, it));
+            }
+            _ => decisions::await_published(ledgers, id, deadline).await?,
+        }
+        if let (SystemChange::AddPartitions(add), Some(topic)) = (&mut change, ledgers.system().topic(id)) {
+            add.created_height = topic.created_height;
+        }
     }
     let private = topic_of(&change).filter(|id| system.topic(*id).is_some_and(|topic| topic.is_at_home()));
     let is_leaving = || private.is_some_and(|id| ledgers.organisation().home().is_leaving(id));

@@ -6,6 +6,7 @@ use std::ops::{Range, RangeInclusive};
 use std::path::PathBuf;
 
 use waybill_consensus::node::{Obstacle, Superseded};
+use waybill_node::branches::BranchCost;
 use waybill_node::health::Kind;
 use waybill_types::{Height, LedgerId, NodeId, Offset, OrgId};
 
@@ -117,6 +118,10 @@ pub struct Status {
     pub connected_siblings: usize,
     /// Whether it knows of a backup.
     pub has_backup: bool,
+    /// The grants that it would put into effect if it were told to serve partners.
+    pub reopened_grants: Vec<String>,
+    /// What it would lose by leaving its branches.
+    pub branches: BranchCost,
 }
 
 /// A problem of a running node.

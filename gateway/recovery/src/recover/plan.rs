@@ -32,6 +32,8 @@ impl Plan {
 pub(super) enum Finding {
     /// A problem of a running node, in its own words.
     Reported(String),
+    /// A grant that a restored node holds back until its operator confirms.
+    GrantToReopen(String),
     NoSiblingConnected,
     NoNode(PathBuf),
     Unfinished,
@@ -164,6 +166,8 @@ pub enum Keeper {
 pub(super) enum Loss {
     /// The records of the branches that a running node leaves.
     RecordsOfBranches,
+    /// A partition of ours that a takeover of the system ledger has left out, under rules that cannot repeat it.
+    UnpublishablePartition(String),
     SinceBackup,
     /// A loss in the words of an earlier run's plan.
     NamedEarlier(String),
@@ -185,6 +189,7 @@ pub(super) enum Loss {
 pub(super) enum Advice {
     RunAgainWhenConnected,
     BackupNotCompared,
+    LeaveOutGrants,
     /// When a gap of this size is safe.
     Gap(u32),
 }

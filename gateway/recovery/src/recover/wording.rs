@@ -57,6 +57,7 @@ impl Finding {
     fn text(&self) -> String {
         match self {
             Finding::Reported(text) => text.trim_end_matches(": run `waybill recover`").to_owned(),
+            Finding::GrantToReopen(grant) => format!("This grant is from the backup, and would be reopened: {grant}."),
             Finding::NoSiblingConnected => {
                 "none of our other nodes is connected: start them, or add --dismiss-all if they are lost".into()
             }
@@ -200,6 +201,10 @@ impl Succession {
 impl Loss {
     fn text(&self) -> String {
         match self {
+            Loss::UnpublishablePartition(name) => format!(
+                "{name}: the system ledger has lost it, and it cannot be published again before rules 0.5. Its records are \
+                 kept in files. Create it again."
+            ),
             Loss::RecordsOfBranches => {
                 "Consumers can no longer read the records of those blocks. Send yours again, and restart their producers."
                     .into()
@@ -238,6 +243,10 @@ impl Advice {
         match self {
             Advice::RunAgainWhenConnected => {
                 "Run this again once the other nodes are connected: they may show more.".into()
+            }
+            Advice::LeaveOutGrants => {
+                "To leave out a grant that was revoked after the backup, run `waybill restore --confirm --except ORG:TOPICS` instead."
+                    .into()
             }
             Advice::BackupNotCompared => {
                 "Its backup was not looked at, since the node runs. `waybill backup` compares the two.".into()

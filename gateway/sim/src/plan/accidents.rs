@@ -59,9 +59,9 @@ impl Accident {
                 sim.spawn(name);
             }
             Accident::FirstNodeLost(name) => plan.inflict(sim, &Fault::LostDisk(name), &mut None),
-            Accident::OldMachine(name) => plan.after_a_backup(sim, name, Members::On, |sim| {
+            Accident::OldMachine(name) => plan.after_a_backup(sim, name, Members::On, |sim, options| {
                 sim.snapshot(name);
-                sim.restore(name);
+                sim.restore_with(name, options);
                 let old = sim.boot_snapshot_elsewhere(name, "was dismissed");
                 sim.retire(old);
             }),
@@ -86,8 +86,9 @@ fn reset(plan: &Plan, sim: &mut Sim, name: &'static str) {
         sim.recover(name, options);
     };
     match sim.machines_of(organisation_of(name)).len() {
-        1 => plan
-            .after_a_backup(sim, name, Members::On, |sim| reset_and_recover(sim, &format!("--backup {name}.backup"))),
+        1 => plan.after_a_backup(sim, name, Members::On, |sim, options| {
+            reset_and_recover(sim, &format!("--backup {name}.backup {options}"));
+        }),
         _ => reset_and_recover(sim, ""),
     }
 }
@@ -106,19 +107,10 @@ fn boot_ahead(sim: &mut Sim, name: &'static str) {
     sim.recover(name, "--no-backup");
 }
 
-fn restore_without_members(sim: &mut Sim) {
-    ["longer-history", "replica-halted"].into_iter().for_each(|kind| sim.allow_alert(kind));
+fn restore_without_members(sim: &mut Sim, options: &str) {
     let members = Vec::from_iter(sim.machines().into_iter().filter(|name| *name != "acme"));
     members.iter().for_each(|name| sim.stop(name));
     sim.lose_disk("acme");
-    sim.recover("acme", &format!("--backup acme.backup {}", any_gap()));
+    sim.recover("acme", &format!("--backup acme.backup {options} {}", any_gap()));
     members.iter().for_each(|name| sim.spawn(name));
-    // A member finds the branches of its partitions only once it follows the system ledger again.
-    for _ in 0..2 {
-        sim.sleep(2 * A_WHILE);
-        for name in &members {
-            sim.eventually("the member follows", |sim| sim.try_waybill(name, "recover --yes").result());
-        }
-    }
-    sim.waybill("acme", "restore --confirm");
 }

@@ -1,26 +1,25 @@
-//! Takes a seed's run from a node's backup to the loss of that node, and lists the restores that seeds leave out.
+//! Takes a seed's run from a node's backup to the loss of that node, and through the repairs that the manual asks for.
 //!
-//! # Exceptions
-//! Waybill does not keep its promises in these cases yet, so seeds avoid them. This file is the only place that does.
-//!
-//! 1. **A core that hides its members is restored.** The members cannot give the system ledger back, so whatever any
-//!    party has granted, revoked, created, deleted or altered since the backup may be undone. No operator acts from the
-//!    backup on, and the backup is repeated if a node has published a key meanwhile. The same holds if the members are
-//!    off.
+//! What only the lost node knew is lost with it, and no promise covers that. So between the backup and the loss its
+//! organisation holds back exactly those acts. All other parties go on as they like.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use waybill_connector::PUBLISHING_KEY_MESSAGE;
-
 use super::{Plan, wait_until_all_are_ready};
 use crate::Sim;
-use crate::workload::Activity;
+use crate::workload::{Activity, BackedUp};
 
 /// How long erasures and acts go on after the backup.
 const AGE: Duration = Duration::from_secs(6);
+/// The same for a backup to which the system ledger goes back. Members act less often than acme does.
+const SYSTEM_LEDGER_AGE: Duration = Duration::from_secs(25);
 /// How long the last of them get to reach a partner.
 const TOLD_WITHIN: Duration = Duration::from_secs(5);
+/// How long a member gets to connect to the successor, and to compare its ledgers.
+const COMPARED_WITHIN: Duration = Duration::from_secs(16);
+/// The part of a node's warning which says that a takeover has left out its blocks.
+const LEFT_OUT: &str = "so this node cannot follow";
 
 /// Whether the members of a network run while a node is restored.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,47 +29,75 @@ pub(super) enum Members {
 }
 
 impl Plan {
-    /// Backs up an organisation's only node, lets the backup grow old, and has `lose_node` bring the organisation back.
-    ///
-    /// What only the lost node knows is lost with it. So its writers wait from the backup on, and so do the changes of
-    /// topics that no partner reads.
+    /// Backs up an organisation's only node, lets the backup grow old, and has `lose_node` bring the organisation back
+    /// with the options that it is given.
     pub(super) fn after_a_backup(
         &self,
         sim: &mut Sim,
         name: &'static str,
         members: Members,
-        lose_node: impl FnOnce(&mut Sim),
+        lose_node: impl FnOnce(&mut Sim, &str),
     ) {
         wait_until_all_are_ready(sim);
-        let loses_system_changes = members == Members::Off || self.hides_members && name == "acme";
-        let frozen = if loses_system_changes { self.organisations() } else { Vec::new() };
-        let own_unless_frozen = if loses_system_changes { Vec::new() } else { vec![name] };
-        let _acts = sim.pause(Activity::Operating, &frozen);
+        let is_hidden_core = self.hides_members && name == "acme";
+        let loses_system_ledger = is_hidden_core || members == Members::Off;
         let _writes = sim.pause(Activity::Writing, &[name]);
-        sim.set_backed_up(Some(name));
+        sim.set_backed_up(Some(BackedUp { organisation: name, loses_system_ledger }));
         // Whatever has begun without knowing of the backup ends before it.
         drop(sim.pause(Activity::Erasing, &[name]));
-        drop(sim.pause(Activity::Operating, &own_unless_frozen));
-        if loses_system_changes {
-            // The last acts' consequences, such as a new partition's replicas, reach the system ledger a moment later.
-            sim.sleep(TOLD_WITHIN);
-        }
-        loop {
-            let published = keys_published(sim);
-            let backup = format!("backup {name}.backup");
-            sim.eventually("a complete backup", |sim| sim.try_waybill(name, &backup).result());
-            self.add_late_groups(sim, name);
-            sim.sleep(AGE);
-            let _erasures = sim.pause(Activity::Erasing, &[name]);
-            let _own_acts = sim.pause(Activity::Operating, &own_unless_frozen);
-            sim.sleep(TOLD_WITHIN);
-            if !loses_system_changes || keys_published(sim) == published {
-                sim.while_restoring(name, |sim| {
-                    lose_node(sim);
-                    take_over_the_rest(sim, name);
-                });
-                return sim.set_backed_up(None);
+        drop(sim.pause(Activity::Operating, &[name]));
+        sim.eventually("a complete backup", |sim| sim.try_waybill(name, &format!("backup {name}.backup")).result());
+        self.add_late_groups(sim, name);
+        sim.sleep(if loses_system_ledger { SYSTEM_LEDGER_AGE } else { AGE });
+
+        let _erasures = sim.pause(Activity::Erasing, &[name]);
+        let _own_acts = sim.pause(Activity::Operating, &[name]);
+        sim.sleep(TOLD_WITHIN);
+        sim.while_restoring(name, |sim| {
+            lose_node(sim, if is_hidden_core { "--lose-changes" } else { "" });
+            if loses_system_ledger {
+                ["longer-history", "replica-halted"].into_iter().for_each(|kind| sim.allow_alert(kind));
+                sim.waybill(name, "restore --confirm");
+                follow_takeovers(sim);
+                grant_again(sim);
+                follow_takeovers(sim);
             }
+            take_over_the_rest(sim, name);
+        });
+        sim.set_backed_up(None);
+    }
+
+    /// Lets former readers follow a takeover, which they only learn of if a later act gives them access again.
+    pub(super) fn finish_restores(&self, sim: &mut Sim) {
+        if sim.history().expected_alerts.contains(&"longer-history") {
+            sim.end_workload();
+            follow_takeovers(sim);
+        }
+    }
+}
+
+/// Runs `waybill recover --yes` at each node that asks for it, until none does. A member finds the branches of its
+/// partitions only once it follows the system ledger again.
+fn follow_takeovers(sim: &mut Sim) {
+    loop {
+        sim.sleep(COMPARED_WITHIN);
+        let mut asking = sim.machines();
+        asking.retain(|name| sim.try_get(name, "/readyz").is_some_and(|(_, problems)| problems.contains(LEFT_OUT)));
+        if asking.is_empty() {
+            return;
+        }
+        for name in asking {
+            sim.eventually("the node follows", |sim| sim.try_waybill(name, "recover --yes").result());
+        }
+    }
+}
+
+/// Repeats acme's grants, since no partner can bring back those that its backup lacks.
+fn grant_again(sim: &mut Sim) {
+    for log in sim.history().logs.iter().filter(|log| log.owner == "acme" && !log.is_deleted) {
+        for reader in &log.readers {
+            let line = format!("access grant {reader} {}", log.topic.name);
+            sim.eventually(&line, |sim| sim.try_waybill("acme", &line).result());
         }
     }
 }
@@ -87,9 +114,4 @@ fn take_over_the_rest(sim: &mut Sim, name: &'static str) {
         without.extend(advice.filter_map(|rest| rest.split(' ').next()).map(String::from));
         said
     });
-}
-
-/// How often nodes have submitted their keys for sealed topics, which each does when it first needs one.
-fn keys_published(sim: &mut Sim) -> usize {
-    sim.machines().into_iter().map(|name| sim.log(name).matches(PUBLISHING_KEY_MESSAGE).count()).sum()
 }

@@ -54,6 +54,14 @@ impl Sim {
         self.run(async move { client.alter_topic(&topic, &settings).await })
     }
 
+    /// Gives a topic so many partitions.
+    #[track_caller]
+    pub fn grow_topic(&mut self, owner: &str, topic: &'static str, partitions: i32) {
+        self.note(format_args!("{owner} gives {topic} {partitions} partitions"));
+        let mut client = self.client(owner);
+        self.run(async move { client.grow_topic(topic, partitions).await }).expect("further partitions");
+    }
+
     /// Moves the log start of partition 0.
     #[track_caller]
     pub fn delete_records(&mut self, owner: &str, topic: &'static str, before: i64) {

@@ -4,7 +4,7 @@ use super::{Sim, organisation_of};
 use crate::kafka::Reset;
 use crate::system::Machine;
 use crate::workload::operators::{self, Act, Means, Operator};
-use crate::workload::{Activity, Flow, Pause, erasers, files, groups, writers};
+use crate::workload::{Activity, BackedUp, Flow, Pause, erasers, files, groups, writers};
 use std::sync::Arc;
 use std::time::Duration;
 use waybill_checker::files::Folder;
@@ -134,8 +134,8 @@ impl Sim {
     }
 
     /// Tells the workload which organisation's only node is about to go back to its backup, if any.
-    pub(crate) fn set_backed_up(&mut self, organisation: Option<&'static str>) {
-        *self.workload.backed_up.lock() = organisation;
+    pub(crate) fn set_backed_up(&mut self, backed_up: Option<BackedUp>) {
+        *self.workload.backed_up.lock() = backed_up;
     }
 
     /// Tells the groups' histories that an organisation may go back to a backup while `restore` runs.

@@ -47,11 +47,18 @@ pub struct Workload {
     gates: Mutex<BTreeMap<(Activity, &'static str), Gate>>,
     /// Ends the groups.
     pub is_judged: AtomicBool,
-    /// The organisation whose only node has been backed up, and is about to be lost.
-    pub backed_up: Mutex<Option<&'static str>>,
+    pub backed_up: Mutex<Option<BackedUp>>,
     pub lapses: Mutex<Vec<Lapse>>,
     /// The kinds of alert that the faults justify.
     pub expected_alerts: Mutex<Vec<&'static str>>,
+}
+
+/// An organisation whose only node has been backed up, and is about to be lost.
+#[derive(Clone, Copy)]
+pub struct BackedUp {
+    pub organisation: &'static str,
+    /// Whether the system ledger goes back to that backup too.
+    pub loses_system_ledger: bool,
 }
 
 /// What a [`Pause`] can hold up at an organisation.
@@ -138,7 +145,17 @@ impl Workload {
 
     /// Whether a change of a topic would be lost with its owner's node: the backup is made, and no partner follows it.
     fn would_lose_changes(&self, flow: &Flow) -> bool {
-        *self.backed_up.lock() == Some(flow.owner()) && flow.log.lock().readers.is_empty()
+        self.is_backed_up(flow.owner()) && flow.log.lock().readers.is_empty()
+    }
+
+    /// Whether an organisation's new topics, partitions, settings and deletions would be lost with its node, even those
+    /// of shared topics.
+    fn would_lose_topics(&self, organisation: &str) -> bool {
+        self.backed_up.lock().is_some_and(|it| it.organisation == organisation && it.loses_system_ledger)
+    }
+
+    fn is_backed_up(&self, organisation: &str) -> bool {
+        self.backed_up.lock().is_some_and(|it| it.organisation == organisation)
     }
 
     fn goes_on(&self) -> bool {

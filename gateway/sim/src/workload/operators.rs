@@ -106,7 +106,7 @@ impl Operator {
                 by_kind.entry(kind).or_default().push((flow.clone(), act));
             }
         }
-        if trickles < TRICKLES_MAX {
+        if trickles < TRICKLES_MAX && !self.workload.would_lose_topics(self.organisation) {
             let name = format!("feed-{}-{}", self.organisation, all.len()).leak();
             let topic = Topic { is_ordered_by_owner: one_in(3), ..Topic::plain(name, 0, Writer::Trickle) };
             let flow = Flow::new(topic, self.machines_of(self.organisation), vec![*any_of(&self.partners)?]);
@@ -118,7 +118,7 @@ impl Operator {
     /// Each act with a name for its kind. Only trickles are deleted and begin to expire, so that the plan's topics keep
     /// records which nothing excuses.
     fn possible_acts(&self, flow: &Flow) -> Vec<(&'static str, Act)> {
-        let would_be_lost = self.workload.would_lose_changes(flow);
+        let would_be_lost = self.workload.would_lose_changes(flow) || self.workload.would_lose_topics(flow.owner());
         let log = flow.log.lock();
         let is_trickle = flow.topic.writer == Writer::Trickle;
         let mut acts = Vec::new();
@@ -157,7 +157,7 @@ pub async fn carry_out(workload: &Workload, flow: &Flow, act: Act, means: Means)
     let name = flow.topic.name;
     trace::note(format_args!("ACT {act:?} of {}.{name}, {means:?}", flow.owner()));
     // Between a backup and the loss of the node, a change must not come just after the last reader has left.
-    let awaits_changes = act == Act::Delete || *workload.backed_up.lock() == Some(flow.owner());
+    let awaits_changes = act == Act::Delete || workload.is_backed_up(flow.owner());
     let _alone = if awaits_changes { Some(flow.changing.write().await) } else { None };
     match act {
         Act::Delete => flow.log.lock().is_deleted = true,
@@ -180,7 +180,12 @@ pub async fn carry_out(workload: &Workload, flow: &Flow, act: Act, means: Means)
     match act {
         Act::Revoke(reader) => log.confirm_revocation(reader),
         Act::Grow(partitions) => log.partitions = partitions,
-        Act::Retain(time_ms) if time_ms >= LONG_RETENTION_MS => log.confirm_long_retention(),
+        Act::Retain(time_ms) => {
+            log.retention_ms = Some(time_ms);
+            if time_ms >= LONG_RETENTION_MS {
+                log.confirm_long_retention();
+            }
+        }
         _ => {}
     }
 }

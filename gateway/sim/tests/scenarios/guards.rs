@@ -67,6 +67,7 @@ guards! {
     Panic: a_task_that_panics,
     Stuck: a_node_that_is_not_ready,
     Unanswered: a_node_that_lists_nothing,
+    Undone: a_private_topic_that_goes_back_to_its_owners_backup,
 }
 
 #[test]
@@ -361,6 +362,16 @@ fn a_node_that_is_not_ready(sim: &mut Sim) -> Vec<Kind> {
 fn a_node_that_lists_nothing(sim: &mut Sim) -> Vec<Kind> {
     begin(sim, orders());
     sim.kill("acme");
+    judge(sim)
+}
+
+fn a_private_topic_that_goes_back_to_its_owners_backup(sim: &mut Sim) -> Vec<Kind> {
+    sim.two_companies();
+    sim.create("acme", "orders", &orders().settings());
+    sim.add_flow("acme", orders(), &[]);
+    sim.back_up("acme");
+    sim.act("orders", Act::Retain(60_000));
+    sim.restore("acme");
     judge(sim)
 }
 

@@ -24,6 +24,7 @@ mod hidden;
 mod joining;
 mod late_copies;
 mod load;
+mod lost_changes;
 mod lost_roots;
 mod members;
 mod misbehaving;

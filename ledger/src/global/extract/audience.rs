@@ -171,6 +171,7 @@ impl Audience {
                     known.leaves.extend(installed.map(|installed| (*installed, index)));
                 }
             }
+            SystemChange::RepeatTopic(repeat) => topic = Some(repeat.topic.id),
             SystemChange::AddPartitions(add) => topic = Some(add.topic.id),
             SystemChange::DeleteTopic(id) => topic = Some(*id),
             SystemChange::MovePartitions(moves) => topic = Some(moves.topic),

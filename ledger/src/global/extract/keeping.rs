@@ -89,6 +89,12 @@ impl Extract {
         self.leaves.values().map(|proved| &proved.signed.leaf)
     }
 
+    /// The leaves of the blocks after a height, with their proofs, in order.
+    pub fn proved_after(&self, height: Height) -> impl Iterator<Item = &ProvedLeaf> {
+        let earlier = self.leaves.values().rfind(|proved| proved.signed.leaf.height <= height);
+        self.leaves.range(earlier.map_or(0, |proved| proved.index + 1)..).map(|(_, proved)| proved.as_ref())
+    }
+
     pub(super) fn certificate(&self) -> Option<&Certificate> {
         self.last.as_ref().map(|(_, last)| &last.certificate)
     }
@@ -206,6 +212,15 @@ impl GlobalLedger {
     /// The newest leaf of the extract that a node has submitted.
     pub fn last_submitted_by(&self, node: NodeId) -> Option<Leaf> {
         self.extract().leaves().rfind(|leaf| leaf.origin.is_some_and(|(header, _)| header.origin == node)).cloned()
+    }
+
+    /// The leaves that each takeover has left out of our extract.
+    pub(super) fn left_out_branches(&self) -> Result<Vec<Vec<ProvedLeaf>>, StoreError> {
+        let mut branches = Vec::new();
+        for row in stored::<Attestation>(&self.archive, &Key::Attestation(0), &Key::Attestation(u64::MAX)) {
+            branches.extend(Some(row?.1.left_out).filter(|left_out| !left_out.is_empty()));
+        }
+        Ok(branches)
     }
 
     pub(in crate::global) fn extract(&self) -> Arc<Extract> {

@@ -17,10 +17,12 @@
 //! | `serving` | at the core: lists and proves them |
 //! | `checking` | at a member: verifies a list and its leaves |
 //! | `keeping` | stores the extract, and reads it in place of the ledger |
+//! | `left_out` | shows and verifies the leaves that a takeover has left out |
 
 mod audience;
 mod checking;
 mod keeping;
+mod left_out;
 mod serving;
 #[cfg(test)]
 mod tests;

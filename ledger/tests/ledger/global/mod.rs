@@ -7,6 +7,7 @@ mod epochs;
 mod feed;
 mod owner;
 mod parties;
+mod repetition;
 mod rules;
 mod takeovers;
 mod txns;

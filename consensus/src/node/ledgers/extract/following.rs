@@ -19,7 +19,7 @@ use waybill_ledger::global::{CheckedListing, ExtractError, Listing};
 use waybill_links::{CallError, Peers, Service};
 use waybill_tasks::blocking;
 use waybill_types::codec::DecodeError;
-use waybill_types::{Codec, LedgerId, NodeId, OrgId, Signature, Takeover};
+use waybill_types::{Codec, Height, LedgerId, NodeId, OrgId, Signature, Takeover};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest and the longest pause after a failed request. The pause doubles with each failure.
@@ -54,7 +54,7 @@ enum Failure {
     Listing(#[from] ExtractError),
     #[error("too few organisations of the core have signed that the list is complete")]
     Unattested,
-    #[error("a takeover has left out our own changes, or topics that this node has")]
+    #[error("a takeover has left out our own changes, or the creation or deletion of topics that this node has")]
     Diverged,
 }
 
@@ -194,15 +194,21 @@ impl Follower {
             let after = checked.state().with_home(&self.network.home());
             let is_lost = |ledger: LedgerId| after.membership(ledger).is_none() && !after.is_deleted(ledger.topic);
             let mut partitions = self.replicas.all().into_iter().filter(|replica| replica.ledger != LedgerId::SYSTEM);
-            if checked.own_left_out().next().is_some() || partitions.any(|replica| is_lost(replica.ledger)) {
-                let shared = takeover.last.height;
+            let before = self.network.system();
+            let revives_topic = checked.state().topics().any(|topic| before.on_ledger().is_deleted(topic.id));
+            if checked.own_left_out().next().is_some() || revives_topic || partitions.any(|it| is_lost(it.ledger)) {
+                // After a second restore, the histories may part before the takeover's last block.
+                let shared = checked.left_out().map(|leaf| leaf.height - 1).fold(takeover.last.height, Height::min);
                 let takeover = takeover.clone();
                 self.diverged.lock().insert(LedgerId::SYSTEM, Diverged { takeover, shared, extract: Some(checked) });
                 return Err(Failure::Diverged);
             }
         }
         let global = self.network.global().clone();
-        Ok(blocking(move || global.adopt(&checked)).await?)
+        blocking(move || global.adopt(&checked)).await?;
+        // The owners may have published again all that kept us from following.
+        self.diverged.lock().remove(&LedgerId::SYSTEM);
+        Ok(())
     }
 
     fn report_left_out(&self, takeover: &Takeover, count: usize) {

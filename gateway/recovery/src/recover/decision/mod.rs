@@ -102,13 +102,16 @@ fn for_running_node(facts: &Facts, plan: &mut Plan) -> Result<(), Halt> {
         plan.found.push(Finding::NoSiblingConnected);
     }
     if status.has(Kind::Restored) {
+        plan.found.extend(status.reopened_grants.iter().cloned().map(Finding::GrantToReopen));
         plan.steps.push(Step::Request(Request::Serve));
+        plan.advice.extend((!status.reopened_grants.is_empty()).then_some(Advice::LeaveOutGrants));
     }
     // A branch explains halted replicas and a missing quorum, and leaving it ends both.
     let has_branch = status.has(Kind::LeftOut);
     if has_branch {
         plan.steps.push(Step::Request(Request::LeaveBranches));
-        plan.lost.push(Loss::RecordsOfBranches);
+        plan.lost.extend(status.branches.unpublishable.iter().cloned().map(Loss::UnpublishablePartition));
+        plan.lost.extend((!status.branches.has_no_records).then_some(Loss::RecordsOfBranches));
     }
     let later = NEED_A_STOP.into_iter().filter(|(kind, _)| status.has(*kind));
     plan.steps.extend(later.map(|(_, repair)| Step::AfterStop(repair)));

@@ -6,7 +6,7 @@ use super::*;
 use waybill_ledger::fixture::{change, countersign, member, root, rooted, sign, sign_as_root};
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::witness::Countersignature;
-use waybill_types::entry::{Beginning, Founders, Retrieve, SystemChange};
+use waybill_types::entry::{Beginning, Founders, RepeatTopic, Retrieve, SystemChange};
 use waybill_types::network::Role;
 use waybill_types::request::PullRequest;
 use waybill_types::takeover::Consent;
@@ -282,6 +282,25 @@ fn a_member_signs_without_a_step_that_names_it_and_approves_nobody() {
     let by_members = joins(7, "newcomer", &["acme", "initech", "hooli", "stark"]);
     check("signature.approved-by-members", [&members[..], &[by_members]].concat());
     check("signature.another-role", vec![NetworkChange { role: Some(Role::Core), ..joins(7, "newcomer", &majority) }]);
+}
+
+/// The replicas have checked the entry's own proof, so a verifier only skips it.
+#[test]
+fn a_repeated_topic_proves_the_same_ledger_only_with_its_first_time() {
+    let good = by_acme(rooted(), None);
+    let repeated_at = |draft: &mut Draft, created_ms| {
+        draft.created.reissue(0, 1, 1, |entry| {
+            let LedgerEntry::System(SystemChange::CreateTopic(topic)) = entry.clone() else { unreachable!() };
+            let settings = vec![("retention.ms".into(), "-1".into())];
+            let repeat = RepeatTopic { topic, created_ms, settings, proof: b"a proof"[..].into() };
+            *entry = LedgerEntry::System(SystemChange::RepeatTopic(Box::new(repeat)));
+        });
+        draft.created.certify(&[0, 1, 2]);
+    };
+    good.check("valid.repeated-topic", |draft| repeated_at(draft, START_MS));
+    let mut backdated = good.clone();
+    repeated_at(&mut backdated, START_MS - 1);
+    assert!(told(&backdated.bundle(), &rooted()).is_err());
 }
 
 #[test]
