@@ -37,7 +37,7 @@ pub use network::presence::Siblings;
 pub use network::services::Services;
 pub use start::{METADATA_LOG_BYTES, NodeError, NodeParts};
 pub use storage::small_file::SmallFile;
-pub use storage::{REWINDS_FILE, Rewinds};
+pub use storage::{REWINDS_FILE, Rewinds, pending_rewinds};
 
 use crate::clock::Clock;
 use crate::events::EventSender;

@@ -94,12 +94,18 @@ pub fn adopt_global_blocks(archive: &Archive) -> Result<(), TableError> {
 
 /// Opens a partition with `open`, and executes the blocks that a [`reset`] has kept. If that fails, the partition is
 /// opened again in the state of its last flush.
-pub fn open_replayed<E>(
+pub fn open_replayed<E: From<TableError>>(
     archive: &Archive,
     open: impl Fn() -> Result<(Partition, Reader), E>,
 ) -> Result<(Partition, Reader), E> {
     let (mut partition, reader) = open()?;
     if let Err(error) = replay(archive, &mut partition, &reader) {
+        // A failing system call says nothing about the blocks, so they must not count as lost.
+        let error: Box<dyn Error + Send + Sync> = match error.downcast::<TableError>() {
+            Ok(error) if matches!(*error, TableError::Damaged { .. }) => error,
+            Ok(error) => return Err((*error).into()),
+            Err(other) => other,
+        };
         tracing::error!(ledger = %reader.ledger(), %error, "the stored blocks cannot all be executed again");
         return open();
     }

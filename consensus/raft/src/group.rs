@@ -11,6 +11,7 @@ use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, VoteRequest};
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
+use waybill_storage::fault::{Cause, Diagnose, Fault};
 use waybill_tasks::{Tasks, spawn_blocking};
 
 use super::changes::Changes;
@@ -95,7 +96,18 @@ pub enum StartError {
     },
     /// The log cannot be read or written, or the machine cannot apply it.
     #[error("the Raft group cannot start: {0}")]
-    Failed(String),
+    Failed(Fault),
+}
+
+impl Diagnose for StartError {
+    fn diagnose(&self) -> Cause {
+        match self {
+            StartError::Options(_) => Cause::Unknown,
+            StartError::Snapshots { source, .. } => source.diagnose(),
+            StartError::LogLost { .. } | StartError::StateLost { .. } => Cause::JournalDamaged { from: None },
+            StartError::Failed(fault) => fault.cause.clone(),
+        }
+    }
 }
 
 /// Why a write failed.
@@ -230,7 +242,7 @@ impl Group {
         let state = open_state(Arc::clone(&machine), dir).await?;
         check_together(&log, &state)?;
         let first = generations.borrow().first().cloned();
-        let first = first.ok_or_else(|| StartError::Failed("it has no members".to_owned()))?;
+        let first = first.ok_or_else(|| StartError::Failed(Fault::unknown("it has no members")))?;
         seed(&log, &first).await?;
         log.resign(id);
 
@@ -238,8 +250,11 @@ impl Group {
         let progress = state.progress();
         let members = Members::new(transport, group);
         let links = Links::new(members.clone(), &options, tasks.clone());
+        let applying = state.first_failure();
         let raft = Raft::new(id, config, links, log.clone(), state).await;
-        let raft = raft.map_err(|fatal| StartError::Failed(fatal.to_string()))?;
+        // openraft keeps only the text of an error, so the log and the machine note its cause.
+        let cause = || log.first_failure().or(applying.get()).cloned().unwrap_or(Cause::Unknown);
+        let raft = raft.map_err(|fatal| StartError::Failed(Fault::new(cause(), fatal)))?;
 
         let contact = Arc::new(Contact::new());
         let (queue, waiting) = mpsc::channel(options.waiting_commands_limit.max(1));
@@ -603,6 +618,6 @@ async fn seed(log: &LogStore, voters: &BTreeSet<u64>) -> Result<(), StartError> 
     let appended = log.append_entries(vec![first], move || {
         let _starter_may_be_gone = done.send(());
     });
-    appended.await.map_err(|error| StartError::Failed(error.to_string()))?;
-    seeded.await.map_err(|_| StartError::Failed("the journal is closed".to_owned()))
+    appended.await.map_err(|error| StartError::Failed(Fault::unknown(error)))?;
+    seeded.await.map_err(|_| StartError::Failed(Fault::unknown("the journal is closed")))
 }

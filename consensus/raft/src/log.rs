@@ -6,7 +6,7 @@
 
 use std::fmt::Debug;
 use std::ops::{Bound, Range, RangeBounds};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{AnyError, LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use waybill_storage::fault::{Cause, Diagnose};
 use waybill_storage::journal::{AppendError, Journal, Position, ReadError, StreamId};
 use waybill_types::codec::DecodeError;
 
@@ -40,12 +41,19 @@ struct Shared {
     /// Only locked briefly. Held while queueing records, so that their order in the journal matches the order of
     /// changes here.
     index: Mutex<Index>,
+    first_failure: OnceLock<Cause>,
 }
 
 impl LogStore {
     pub(super) fn new(journal: Arc<Journal>, stream: StreamId, index: Index, options: &Options) -> Self {
         let append_bytes_limit = options.append_bytes_limit;
-        Self { shared: Arc::new(Shared { journal, stream, append_bytes_limit, index: Mutex::new(index) }) }
+        let index = Mutex::new(index);
+        Self { shared: Arc::new(Shared { journal, stream, append_bytes_limit, index, first_failure: OnceLock::new() }) }
+    }
+
+    /// Why the first entry that could not be read has failed.
+    pub(super) fn first_failure(&self) -> Option<&Cause> {
+        self.shared.first_failure.get()
     }
 
     /// The oldest journal record that this log still needs. It does not need any earlier segment.
@@ -213,7 +221,10 @@ impl Shared {
                     Ok(entry) => entries.push(entry),
                     // The entry was purged in the meantime and its segment removed, and so were the earlier ones.
                     Err(_) if !self.index.lock().contains(&log_id) => return Ok(Vec::new()),
-                    Err(error) => return Err(StorageIOError::read_log_entry(log_id, AnyError::new(&error)).into()),
+                    Err(error) => {
+                        self.first_failure.get_or_init(|| error.diagnose());
+                        return Err(StorageIOError::read_log_entry(log_id, AnyError::new(&error)).into());
+                    }
                 },
             }
         }
@@ -347,6 +358,16 @@ enum EntryError {
     Malformed(#[from] DecodeError),
     #[error("entry {found} is there instead")]
     Another { found: LogId },
+}
+
+impl Diagnose for EntryError {
+    fn diagnose(&self) -> Cause {
+        match self {
+            EntryError::Read(error) => error.diagnose(),
+            EntryError::Malformed(_) => Cause::OtherFormat,
+            EntryError::Another { .. } => Cause::Unknown,
+        }
+    }
 }
 
 /// Retries an append while the journal's queue is full. The disk is behind, and this caller can wait.

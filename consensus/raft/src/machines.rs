@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use waybill_ledger::global::GlobalLedger;
+use waybill_ledger::global::{GlobalLedger, SnapshotError};
 use waybill_ledger::organisation::Organisation;
 use waybill_storage::archive::Archive;
+use waybill_storage::fault::{Cause, Fault};
 use waybill_storage::files::remove_dir;
 
 use super::machine::Machine;
@@ -38,7 +39,7 @@ impl Machine for GlobalMachine {
 
     fn apply(&self, meta: Bytes, command: Option<&Bytes>) -> io::Result<Bytes> {
         match command {
-            Some(command) => self.ledger.apply(&meta, command).map_err(io::Error::other),
+            Some(command) => Ok(self.ledger.apply(&meta, command).map_err(Fault::of)?),
             None => {
                 self.ledger.advance(&meta);
                 Ok(Bytes::new())
@@ -69,7 +70,11 @@ impl Machine for GlobalMachine {
     }
 
     fn install_snapshot(&self, meta: Bytes, input: &mut dyn Read) -> io::Result<()> {
-        let installed = self.ledger.install_snapshot(input).map_err(io::Error::other)?;
+        let installed = self.ledger.install_snapshot(input).map_err(|error| match error {
+            SnapshotError::Io(error) => error,
+            SnapshotError::Store(error) => Fault::of(error).into(),
+            other => io::Error::other(other),
+        })?;
         if installed == Some(meta) { Ok(()) } else { Err(io::Error::other("the snapshot does not match its log id")) }
     }
 }
@@ -135,7 +140,8 @@ impl Machine for OrganisationMachine {
     fn install_snapshot(&self, meta: Bytes, input: &mut dyn Read) -> io::Result<()> {
         let snapshot = read(input)?;
         let mut applied = self.applied.lock();
-        self.ledger.install(&snapshot).map_err(io::Error::other)?;
+        // The snapshot's digest has been verified, so what does not decode is no damage.
+        self.ledger.install(&snapshot).map_err(|error| Fault::new(Cause::OtherFormat, error))?;
         self.end_batch();
         *applied = Some(meta);
         Ok(())

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use waybill_storage::fault::{Cause, Diagnose};
 use waybill_storage::journal::{Journal, Position, StreamId, Visited};
 use waybill_types::codec::{Codec, DecodeError, Reader};
 
@@ -50,6 +51,17 @@ pub enum RecoverError {
         /// The first entry after the gap.
         found: u64,
     },
+}
+
+impl Diagnose for RecoverError {
+    fn diagnose(&self) -> Cause {
+        match self {
+            // The journal has verified the record's checksum.
+            RecoverError::Malformed { .. } => Cause::OtherFormat,
+            RecoverError::Unreadable { source, .. } => source.diagnose(),
+            RecoverError::Gap { .. } => Cause::JournalDamaged { from: None },
+        }
+    }
 }
 
 impl LogRecovery {

@@ -20,6 +20,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
+use waybill_storage::fault::{Cause, Diagnose, Fault};
+use waybill_storage::hint::Hint;
 use waybill_types::codec::{DecodeError, Reader};
 
 use super::types::{LogId, SnapshotMeta, StoredMembership};
@@ -97,7 +99,7 @@ pub(super) struct Snapshots {
 
 impl Snapshots {
     /// Opens the directory, creating it where it is missing. Leftovers of a crash and all but the newest intact
-    /// snapshot are removed.
+    /// snapshot are removed. It fails if a snapshot cannot be read for any reason but damage.
     pub fn open(dir: &Path) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         let this = Self { dir: dir.to_owned(), newest: Mutex::new(None), made: AtomicU64::new(0) };
@@ -106,11 +108,13 @@ impl Snapshots {
             let path = entry?.path();
             match path.extension().and_then(|extension| extension.to_str()) {
                 Some("tmp") => fs::remove_file(&path)?,
-                Some("snapshot") => match look_at(&path) {
+                // Only the digest tells damage from another format.
+                Some("snapshot") => match look_at(&path).or_else(|_| verify(&path)) {
                     Ok(stored) if newest.as_ref().is_none_or(|newest| newest.is_older_than(&stored)) => {
                         newest = Some(stored);
                     }
                     Ok(_) => {}
+                    Err(error) if !is_damage(&error) => return Err(Fault::of(error).at(path.display()).into()),
                     Err(error) => tracing::warn!(path = %path.display(), %error, "ignoring a damaged Raft snapshot"),
                 },
                 _ => {}
@@ -126,24 +130,28 @@ impl Snapshots {
         self.newest.lock().clone()
     }
 
-    /// The newest snapshot, verified. The first call reads the whole file.
-    pub fn newest_verified(&self) -> Option<Stored> {
-        let stored = self.newest()?;
+    /// The newest snapshot, verified, or `None` if it is damaged. The first call reads the whole file.
+    pub fn newest_intact(&self) -> io::Result<Option<Stored>> {
+        let Some(stored) = self.newest() else { return Ok(None) };
         if stored.is_verified.load(Ordering::Relaxed) {
-            return Some(stored);
+            return Ok(Some(stored));
         }
-        match verify(&stored.path) {
-            Ok(_) => {
-                stored.is_verified.store(true, Ordering::Relaxed);
-                Some(stored)
-            }
-            // Keep the file for inspection. A new snapshot will be made from the machine, or come from the leader.
-            Err(error) => {
-                tracing::warn!(path = %stored.path.display(), %error, "ignoring a damaged Raft snapshot");
-                self.newest.lock().take_if(|newest| newest.path == stored.path);
-                None
-            }
+        let Err(error) = verify(&stored.path) else {
+            stored.is_verified.store(true, Ordering::Relaxed);
+            return Ok(Some(stored));
+        };
+        // Keep the file for inspection. A new snapshot will be made from the machine, or come from the leader.
+        self.newest.lock().take_if(|newest| newest.path == stored.path);
+        if !is_damage(&error) {
+            return Err(Fault::of(error).at(stored.path.display()).into());
         }
+        tracing::warn!(path = %stored.path.display(), %error, "ignoring a damaged Raft snapshot");
+        Ok(None)
+    }
+
+    /// Like [`newest_intact`](Self::newest_intact), for a running member, whose machine has all that the file has.
+    pub fn newest_verified(&self) -> Option<Stored> {
+        self.newest_intact().or_log("a new Raft snapshot is made")?
     }
 
     /// Makes a snapshot from the output of `write`, which returns the meta.
@@ -270,11 +278,16 @@ pub(super) struct Description {
 pub(super) fn read_whole(file: &mut (impl Read + Seek), file_bytes: u64) -> io::Result<Description> {
     let digested_bytes = file_bytes.checked_sub(DIGEST_BYTES as u64).ok_or_else(|| invalid("it is too short"))?;
     let digest = digest_of(BufReader::with_capacity(BUFFER_BYTES, file.by_ref()).take(digested_bytes))?;
-    let description = read_ends(file, file_bytes)?;
-    if description.digest != digest {
+    let mut noted = [0; DIGEST_BYTES];
+    file.seek(SeekFrom::Start(digested_bytes))?;
+    file.read_exact(&mut noted)?;
+    if noted != digest {
         return Err(invalid("its content does not match its digest"));
     }
-    Ok(description)
+    read_ends(file, file_bytes).map_err(|error| match error.diagnose() {
+        Cause::System => error,
+        _ => Fault::new(Cause::OtherFormat, error).into(),
+    })
 }
 
 fn read_ends(file: &mut (impl Read + Seek), file_bytes: u64) -> io::Result<Description> {
@@ -331,7 +344,11 @@ fn digest_of(mut input: impl Read) -> io::Result<[u8; DIGEST_BYTES]> {
 }
 
 fn invalid(what: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+    Fault::new(Cause::JournalDamaged { from: None }, what).into()
+}
+
+fn is_damage(error: &io::Error) -> bool {
+    matches!(error.diagnose(), Cause::JournalDamaged { .. })
 }
 
 /// Digests what is written through it.

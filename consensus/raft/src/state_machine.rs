@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use openraft::storage::RaftStateMachine;
@@ -14,6 +14,7 @@ use super::machine::Machine;
 use super::snapshot::{Applied, Snapshots, Stored};
 use super::types::{Answers, Entry, LogId, SnapshotMeta, StorageError, StorageIOError, StoredMembership, TypeConfig};
 use super::wire::Wire;
+use waybill_storage::fault::{Cause, Diagnose};
 use waybill_tasks::spawn_blocking;
 
 /// A machine with its snapshots.
@@ -27,6 +28,7 @@ struct Shared {
     snapshots: Arc<Snapshots>,
     /// Index of the last entry applied.
     progress: watch::Sender<Option<u64>>,
+    first_failure: Arc<OnceLock<Cause>>,
 }
 
 impl StateMachine {
@@ -36,16 +38,21 @@ impl StateMachine {
         let snapshots = Arc::new(Snapshots::open(dir)?);
         let mut applied = applied_of(&*machine)?;
         let is_ahead = snapshots.newest().is_some_and(|stored| applied.log_id < stored.applied.log_id);
-        if let Some(stored) = is_ahead.then(|| snapshots.newest_verified()).flatten() {
+        if is_ahead && let Some(stored) = snapshots.newest_intact()? {
             machine.install_snapshot(stored.applied_bytes.clone(), &mut stored.body()?)?;
             applied = stored.applied;
         }
         let (progress, _) = watch::channel(applied.log_id.map(|log_id| log_id.index));
-        Ok(Self { shared: Arc::new(Shared { machine, snapshots, progress }), applied })
+        Ok(Self { shared: Arc::new(Shared { machine, snapshots, progress, first_failure: Arc::default() }), applied })
     }
 
     pub fn snapshots(&self) -> Arc<Snapshots> {
         Arc::clone(&self.shared.snapshots)
+    }
+
+    /// Where the machine notes why the first entry that it could not apply has failed.
+    pub fn first_failure(&self) -> Arc<OnceLock<Cause>> {
+        Arc::clone(&self.shared.first_failure)
     }
 
     /// Index of the last entry applied, as it changes.
@@ -67,6 +74,9 @@ impl Shared {
         for entry in entries {
             let log_id = entry.log_id;
             let answered = self.apply(&mut applied, entry);
+            if let Err(error) = &answered {
+                self.first_failure.get_or_init(|| error.diagnose());
+            }
             answers.push(answered.map_err(|error| StorageIOError::apply(log_id, AnyError::new(&error)))?);
         }
         self.machine.end_batch();

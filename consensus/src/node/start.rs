@@ -37,7 +37,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tracing::Instrument;
-use waybill_identity::{Directory, Identity};
+use waybill_identity::{BindingError, Directory, Identity};
 use waybill_ledger::findings::Findings;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::organisation::Organisation;
@@ -45,6 +45,7 @@ use waybill_ledger::roster::Roster;
 use waybill_links::{Limits, Peers};
 use waybill_pbft as pbft;
 use waybill_raft::Group;
+use waybill_storage::fault::{Cause, Diagnose, Fault};
 use waybill_storage::journal;
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
@@ -109,8 +110,11 @@ pub enum NodeError {
         /// The directory of the derived state.
         dir: PathBuf,
         /// The error that prevented it from opening.
-        reason: String,
+        reason: Fault,
     },
+    /// A small file cannot be read, and the node could do harm without it.
+    #[error(transparent)]
+    File(Fault),
     /// The network follows rules that this build does not support.
     #[error("{}", .0.needed_by("the network"))]
     Outdated(Rules),
@@ -120,11 +124,11 @@ pub enum NodeError {
         /// The group's name.
         group: &'static str,
         /// The error that prevented the group from starting.
-        reason: String,
+        reason: Fault,
     },
     /// The key is bound to a different journal.
     #[error(transparent)]
-    Binding(#[from] waybill_identity::BindingError),
+    Binding(#[from] BindingError),
     /// Keys or certificates cannot be used.
     #[error(transparent)]
     Identity(#[from] waybill_identity::IdentityError),
@@ -133,21 +137,21 @@ pub enum NodeError {
     Replica(#[from] replica::StartError),
 }
 
-impl NodeError {
-    /// Whether the node has lost a part of its journal, so that only a successor can continue its work.
-    pub fn is_damage(&self) -> bool {
-        use journal::OpenError::{Corrupt, EndsBefore, MissingSegment};
-        if let NodeError::Raft { .. } | NodeError::Replica(_) = self {
-            // These errors have only a text, which is all that openraft keeps of an I/O error. An error of the
-            // operating system, such as a full or busy disk, does not count as damage.
-            return !self.to_string().contains("(os error ");
+impl Diagnose for NodeError {
+    fn diagnose(&self) -> Cause {
+        match self {
+            NodeError::Journal(error) => error.diagnose(),
+            NodeError::PromisesLost { .. } | NodeError::Binding(BindingError::AnotherJournal { .. }) => {
+                Cause::JournalDamaged { from: None }
+            }
+            NodeError::Binding(BindingError::Note { source, .. }) => source.diagnose(),
+            NodeError::State { reason, .. } | NodeError::Raft { reason, .. } | NodeError::File(reason) => {
+                reason.cause.clone()
+            }
+            NodeError::Replica(error) => error.diagnose(),
+            NodeError::Outdated(_) => Cause::OtherFormat,
+            NodeError::Superseded(_) | NodeError::Identity(_) => Cause::Unknown,
         }
-        matches!(
-            self,
-            NodeError::Journal(Corrupt { .. } | EndsBefore { .. } | MissingSegment { .. })
-                | NodeError::PromisesLost { .. }
-                | NodeError::Binding(waybill_identity::BindingError::AnotherJournal { .. })
-        )
     }
 }
 
@@ -183,7 +187,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         preallocate,
         history_wait,
     } = parts;
-    if let Some(reason) = Superseded::noted_in(&dir) {
+    if let Some(reason) = Superseded::noted_in(&dir).map_err(NodeError::File)? {
         return Err(reason.into());
     }
     super::storage::wait_until_closed(&dir).await;
@@ -225,8 +229,8 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     reclaim::register(&services, &replicas);
     super::ledgers::hurrying::register(&services, &replicas);
     let stop_signal = StopSignal::new(&dir, work.clone());
-    let history =
-        Arc::new(History::open(&dir, network.id(), identity.clone(), storage.journal.clone(), stop_signal.clone()));
+    let history = History::open(&dir, network.id(), identity.clone(), storage.journal.clone(), stop_signal.clone());
+    let history = Arc::new(history.map_err(NodeError::File)?);
     let announcer = Announcer::new(history.clone(), network.clone());
     let peer_statements = PeerStatements::open(&dir, &services);
     let (connections, connected) = watch::channel(());
@@ -416,7 +420,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
 fn open_organisation(genesis: &Genesis, roster: &Roster, org: &OrgId) -> Result<Organisation, NodeError> {
     let founders: Vec<OrgId> = genesis.organisations.iter().map(|org| org.id.clone()).collect();
     Organisation::after_total_loss(roster::prefix(&founders, org), roster::beginnings(roster, org))
-        .map_err(|error| NodeError::Raft { group: "organisation", reason: error.to_string() })
+        .map_err(|error| NodeError::Raft { group: "organisation", reason: Fault::unknown(error) })
 }
 
 /// Returns when a Raft group stops unexpectedly, which ends the process. The group has lost its core, storage or state

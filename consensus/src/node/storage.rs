@@ -19,6 +19,7 @@ use waybill_ledger::global::{GlobalLedger, StoreError};
 use waybill_ledger::partition::applied_heights;
 use waybill_ledger::rebuild;
 use waybill_storage::archive::Archive;
+use waybill_storage::fault::Fault;
 use waybill_storage::files;
 use waybill_storage::journal::Journal;
 use waybill_storage::table::{Table, TableError};
@@ -33,7 +34,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// For each ledger that is to be rewound, the last block to keep.
 pub type Rewinds = BTreeMap<LedgerId, Height>;
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+/// Reads the rewinds that the next start in this directory carries out. If their file is damaged, the node keeps its
+/// branches for now, and finds them again.
+pub fn pending_rewinds(dir: &Path) -> Result<Rewinds, Fault> {
+    Ok(SmallFile::new(dir.join(REWINDS_FILE)).load_or_replace(Rewinds::new)?.unwrap_or_default())
+}
 
 /// What all ledgers of a node share on disk.
 #[derive(Clone)]
@@ -54,18 +59,18 @@ impl Storage {
         segment_bytes: u64,
         preallocate: bool,
     ) -> Result<(Self, GlobalLedger, Recovery), NodeError> {
-        let rewinds: Rewinds = SmallFile::new(dir.join(REWINDS_FILE)).load().unwrap_or_default();
+        let rewinds = pending_rewinds(dir).map_err(NodeError::File)?;
         let (archive, global, was_salvaged) = open_archive(&dir.join("archive"), genesis, &rewinds)?;
         remove_old_state(&dir.join("state"));
         let failed = |reason| NodeError::State { dir: dir.join("archive"), reason };
-        let applied = applied_by_stream(applied_heights(&archive).map_err(|error| failed(error.to_string()))?);
+        let applied = applied_by_stream(applied_heights(&archive).map_err(|error| failed(Fault::of(error)))?);
         let deleted = global.deleted_ledgers(None).into_iter().map(stream_of).collect();
         let (journal, mut recovery) =
             recovery::open_journal(&dir.join("journal"), identity, &applied, &deleted, segment_bytes, preallocate)?;
         if !rewinds.is_empty() {
-            void_records(&journal, &mut recovery, &rewinds).map_err(|error| failed(error.to_string()))?;
+            void_records(&journal, &mut recovery, &rewinds).map_err(failed)?;
             files::store(&dir.join(REWINDS_FILE), &Rewinds::new().to_bytes())
-                .map_err(|error| failed(error.to_string()))?;
+                .map_err(|error| failed(Fault::of(error)))?;
         }
         Ok((Storage { journal, archive, was_salvaged }, global, recovery))
     }
@@ -112,10 +117,10 @@ fn open_archive(
         let global = GlobalLedger::open(archive.clone(), genesis.clone())?;
         Ok::<_, StoreError>((archive, global))
     };
-    let failed = |reason: String| NodeError::State { dir: dir.to_path_buf(), reason };
+    let failed = |reason| NodeError::State { dir: dir.to_path_buf(), reason };
     let salvaged = dir.with_extension("salvaged");
     if !dir.exists() && salvaged.exists() {
-        fs::rename(&salvaged, dir).map_err(|error| failed(error.to_string()))?;
+        fs::rename(&salvaged, dir).map_err(|error| failed(Fault::of(error)))?;
     }
     // Try twice, because damage that a read has found is repaired by the next opening. If that fails, salvage the
     // readable rows, and as a last resort start with an empty archive.
@@ -124,7 +129,7 @@ fn open_archive(
     for keeps_rows in [true, false] {
         if let Err(error @ (StoreError::Archive(TableError::Damaged { .. }) | StoreError::Corrupt { .. })) = &opened {
             tracing::error!(%error, "the archive is rebuilt from what can be read of it, from the journal, and from other nodes");
-            salvage(dir, &salvaged, keeps_rows).map_err(|error| failed(error.to_string()))?;
+            salvage(dir, &salvaged, keeps_rows).map_err(failed)?;
             was_salvaged = true;
             opened = open();
         }
@@ -132,14 +137,14 @@ fn open_archive(
     match opened {
         Ok((archive, global)) => Ok((archive, global, was_salvaged)),
         Err(StoreError::NewerRules(rules)) => Err(NodeError::Outdated(rules)),
-        Err(error) => Err(failed(error.to_string())),
+        Err(error) => Err(failed(Fault::of(error))),
     }
 }
 
 /// Replaces a damaged archive by one that is built in `new`. The old one may have the only copy of something, and is
 /// never deleted.
-fn salvage(dir: &Path, new: &Path, keeps_rows: bool) -> Result<(), Failure> {
-    files::remove_dir(new)?;
+fn salvage(dir: &Path, new: &Path, keeps_rows: bool) -> Result<(), Fault> {
+    files::remove_dir(new).map_err(Fault::of)?;
     let archive = Archive::open(new)?;
     match keeps_rows.then(|| Archive::open_damaged(dir)) {
         Some(Ok(damaged)) => {
@@ -154,20 +159,20 @@ fn salvage(dir: &Path, new: &Path, keeps_rows: bool) -> Result<(), Failure> {
     archive.flush()?;
     drop(archive);
     let aside = dir.with_extension(format!("damaged-{}", crate::wall_ms() + u64::from(!keeps_rows)));
-    fs::rename(dir, &aside)?;
+    fs::rename(dir, &aside).map_err(Fault::of)?;
     tracing::warn!(aside = %aside.display(), "the damaged archive is kept: delete it once nothing is missing");
-    Ok(fs::rename(new, dir)?)
+    fs::rename(new, dir).map_err(Fault::of)
 }
 
 /// Voids the journal's records of rewound ledgers, so that recovery does not bring back the discarded blocks.
-fn void_records(journal: &Journal, recovery: &mut Recovery, rewinds: &Rewinds) -> Result<(), Failure> {
+fn void_records(journal: &Journal, recovery: &mut Recovery, rewinds: &Rewinds) -> Result<(), Fault> {
     let (durable, is_durable) = std::sync::mpsc::channel();
     for stream in rewinds.keys().copied().map(stream_of) {
         recovery.ledgers.remove(&stream);
-        journal.append(stream, void_record(), |_| {})?;
+        journal.append(stream, void_record(), |_| {}).map_err(Fault::unknown)?;
     }
-    journal.sync(move || _ = durable.send(()))?;
-    Ok(journal.receive(&is_durable)?)
+    journal.sync(move || _ = durable.send(())).map_err(Fault::unknown)?;
+    journal.receive(&is_durable).map_err(Fault::unknown)
 }
 
 /// Deletes the derived state of releases before 0.2, which used a different database.

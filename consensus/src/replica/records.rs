@@ -12,6 +12,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_pbft::record;
+use waybill_storage::fault::Fault;
 use waybill_storage::journal::{Journal, Position, StreamId};
 use waybill_types::codec::{DecodeError, Reader};
 use waybill_types::digest::Hasher;
@@ -65,9 +66,11 @@ pub(crate) struct JournalBodies(pub(crate) Arc<Journal>);
 
 impl JournalBodies {
     /// The body in the record at `position`, or why it cannot be read.
-    pub(super) fn body(&self, position: Position) -> Result<Bytes, String> {
-        let record = self.0.read(position).map_err(|error| error.to_string())?;
-        body_of(record).map(|(_, body)| body).ok_or_else(|| format!("the record at {position} holds no body"))
+    pub(super) fn body(&self, position: Position) -> Result<Bytes, Fault> {
+        let record = self.0.read(position).map_err(Fault::of)?;
+        body_of(record)
+            .map(|(_, body)| body)
+            .ok_or_else(|| Fault::unknown(format!("the record at {position} holds no body")))
     }
 }
 

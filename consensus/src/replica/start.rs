@@ -32,13 +32,14 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use waybill_identity::Identity;
 use waybill_ledger::findings::Findings;
-use waybill_ledger::partition::{OpenError, Partition, Reader};
+use waybill_ledger::partition::{ApplyError, OpenError, Partition, Reader};
 use waybill_ledger::rebuild;
 use waybill_ledger::scrutiny::Scrutiny;
 use waybill_links::Peers;
 use waybill_pbft::failure_detector::FailureDetector;
 use waybill_pbft::{self as pbft, ConfigError, Output, Restored};
 use waybill_storage::archive::Archive;
+use waybill_storage::fault::{Cause, Diagnose, Fault};
 use waybill_storage::journal::Journal;
 use waybill_tasks::{Tasks, contain_now};
 use waybill_types::{Body, Codec, Height, LedgerId, NodeId, PublicKey};
@@ -86,7 +87,7 @@ pub enum StartError {
         /// The ledger that cannot be opened or replayed.
         ledger: LedgerId,
         /// The error from the archive, the journal or the replay.
-        reason: String,
+        reason: Fault,
     },
     /// The core refuses its configuration or what the journal holds.
     #[error("ledger {ledger}: the replica cannot start: {reason}")]
@@ -96,6 +97,16 @@ pub enum StartError {
         /// The reason that the core gave.
         reason: String,
     },
+}
+
+impl Diagnose for StartError {
+    fn diagnose(&self) -> Cause {
+        match self {
+            StartError::Ledger { reason, .. } => reason.cause.clone(),
+            // The records that the core refuses have passed their checksums.
+            StartError::Core { .. } => Cause::Unknown,
+        }
+    }
 }
 
 /// Replays the ledger, starts the core if we are a member, and spawns the task. Blocks while it replays.
@@ -111,7 +122,8 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
     let replayed = contain_now("replica", || open_and_replay(&parts));
     let is_replayed = replayed.is_ok();
     // After a panic in the replay, open the ledger without replaying, so that its archived blocks can still be read.
-    let (partition, reader) = replayed.unwrap_or_else(|_| open(&parts))?;
+    let opened = replayed.unwrap_or_else(|_| open(&parts));
+    let (partition, reader) = opened.map_err(|reason| StartError::Ledger { ledger: parts.config.ledger, reason })?;
     let ReplicaParts { config, learners, recovered, identity, journal, peers, clock, busy_partitions, .. } = parts;
     let ledger = config.ledger;
     let cluster = config.cluster;
@@ -212,26 +224,24 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
 }
 
 /// Opens the ledger, and executes what the journal holds after the last flush.
-fn open_and_replay(parts: &ReplicaParts) -> Result<(Partition, Reader), StartError> {
+fn open_and_replay(parts: &ReplicaParts) -> Result<(Partition, Reader), Fault> {
     let (mut partition, reader) = rebuild::open_replayed(&parts.archive, || open(parts))?;
-    let replayed = replay(&mut partition, &parts.recovered, &JournalBodies(parts.journal.clone()));
-    replayed.map_err(|reason| StartError::Ledger { ledger: parts.config.ledger, reason })?;
+    replay(&mut partition, &parts.recovered, &JournalBodies(parts.journal.clone()))?;
     Ok((partition, reader))
 }
 
-fn open(parts: &ReplicaParts) -> Result<(Partition, Reader), StartError> {
+fn open(parts: &ReplicaParts) -> Result<(Partition, Reader), Fault> {
     let pbft::Config { network, ledger, cluster, checkpoint_interval, .. } = parts.config;
     let first = parts.config.membership.clone();
-    let failed = |reason: String| StartError::Ledger { ledger, reason };
     let open = || Partition::open(parts.archive.clone(), network, ledger, cluster, first.clone(), checkpoint_interval);
     match open() {
         Ok(opened) => Ok(opened),
         Err(OpenError::Corrupt(what)) => {
             tracing::error!(%ledger, what, "the ledger's state is damaged, and is rebuilt from its blocks");
-            rebuild::reset_replica(&parts.archive, ledger, Height::MAX).map_err(|error| failed(error.to_string()))?;
-            open().map_err(|error| failed(error.to_string()))
+            rebuild::reset_replica(&parts.archive, ledger, Height::MAX)?;
+            open().map_err(Fault::of)
         }
-        Err(error) => Err(failed(error.to_string())),
+        Err(error) => Err(Fault::of(error)),
     }
 }
 
@@ -273,18 +283,22 @@ fn first_key(body: &Bytes, node: NodeId) -> Option<PublicKey> {
     origins.iter().find(|member| member.node == node).map(|member| member.key)
 }
 
-/// Replays the bodies that the journal records as executed after the last flush.
-fn replay(partition: &mut Partition, recovered: &Recovered, bodies: &JournalBodies) -> Result<(), String> {
+/// Replays the bodies that the journal records as executed after the last flush. The records have passed their
+/// checksums, so a replay that differs from its certificate is no sign of damage: it may as well be a bug.
+fn replay(partition: &mut Partition, recovered: &Recovered, bodies: &JournalBodies) -> Result<(), Fault> {
     let mut certificates = recovered.certificates().peekable();
     while let Some(position) = recovered.executed_body(partition.executed_height() + 1) {
         let body = bodies.body(position)?;
         let height = partition.executed_height() + 1;
-        partition.apply(height, body).map_err(|error| error.to_string())?;
+        partition.apply(height, body).map_err(|error| match error {
+            ApplyError::NewerRules(_) => Fault::new(Cause::OtherFormat, error),
+            _ => Fault::unknown(error),
+        })?;
         while let Some(certificate) = certificates.next_if(|next| next.checkpoint.height <= height) {
-            partition.certified(certificate).map_err(|error| error.to_string())?;
+            partition.certified(certificate).map_err(Fault::unknown)?;
         }
         if partition.should_flush() {
-            partition.flush_now().map_err(|error| error.to_string())?;
+            partition.flush_now()?;
         }
     }
     Ok(())

@@ -19,6 +19,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::organisation::Organisation;
 use waybill_ledger::partition::{ReadError, Reader};
 use waybill_protocol::error::Refusal;
+use waybill_storage::fault::Fault;
 use waybill_storage::hint::Hint;
 use waybill_types::takeover::GAP;
 use waybill_types::{Codec, Digest, Epoch, Height, LedgerId, Offset, Takeover, codec_struct, hex};
@@ -166,9 +167,13 @@ fn setting(ledger: LedgerId) -> String {
 
 impl BranchPoints {
     /// Loads the points from a data directory.
-    pub fn open(data_dir: &Path) -> Self {
+    pub fn open(data_dir: &Path) -> Result<Self, Fault> {
         let file = SmallFile::new(data_dir.join(FILE));
-        BranchPoints { noted: watch::Sender::new(file.load().unwrap_or_default()), file, changing: Mutex::default() }
+        let noted = file.load_or_advise(
+            "It says how far groups, sinks and the archive must go back after a restore. Remove it, and check that \
+             they have skipped nothing",
+        )?;
+        Ok(BranchPoints { noted: watch::Sender::new(noted.unwrap_or_default()), file, changing: Mutex::default() })
     }
 
     /// Stores further points durably.

@@ -17,7 +17,7 @@ use waybill_node::data_dir;
 use waybill_setup::config::{
     ConnectorConfig, KEY_COMMAND, NodeConfig, Ports, Prepared, ProcessConfig, readers_of, setting_in, with_settings,
 };
-use waybill_setup::credentials::{CredentialsError, NodeKeys, Request, Root};
+use waybill_setup::credentials::{NodeKeys, Request, Root};
 use waybill_setup::directory::service::Service;
 use waybill_setup::directory::{NodeDir, free_number, key_command};
 use waybill_storage::{files, text_file};
@@ -80,12 +80,12 @@ impl Directory {
 
     /// The directory of a node or a connector. `None` if it has no configuration.
     pub fn existing(dir: &Path) -> Result<Option<Self>, Failure> {
-        ["node.toml", "connector.toml"]
-            .into_iter()
-            .map(|name| dir.join(name))
-            .find(|file| file.exists())
-            .map(Self::of)
-            .transpose()
+        for file in ["node.toml", "connector.toml"].map(|name| dir.join(name)) {
+            if files::is_present(&file)? {
+                return Self::of(file).map(Some);
+            }
+        }
+        Ok(None)
     }
 
     fn of(file: PathBuf) -> Result<Self, Failure> {
@@ -142,16 +142,16 @@ impl Directory {
             }
             None => {}
         }
-        if data_dir::journal(data).exists() {
+        if files::is_present(&data_dir::journal(data))? {
             return refused(
                 data,
                 "has the data of a node: nothing was changed, use an empty directory, or `waybill recover`",
             );
         }
-        if !matches!(NodeKeys::owner(keys), Err(CredentialsError::NoKeys(_))) {
+        if NodeKeys::find_owner(keys)?.is_some() {
             return refused(keys, "has the keys of a node, and a successor needs new ones: move them away");
         }
-        if genesis.exists() && !Genesis::load(genesis).is_ok_and(|found| found == source.agreement.genesis) {
+        if files::is_present(genesis)? && !Genesis::load(genesis).is_ok_and(|found| found == source.agreement.genesis) {
             return refused(genesis, "is not the genesis of the backup's network: move it away");
         }
         let state = RestoreState::begun(predecessor, backup_ms);
@@ -164,12 +164,12 @@ impl Directory {
         let dir = &self.process().keys;
         let lost = &source.lost;
         let roster = source.agreement.roster();
-        let id = match (NodeKeys::owner(dir), restore.id) {
-            (Ok((_, id)), _) => id,
-            (Err(_), Some(id)) if roster.owner(id).is_some() => {
+        let id = match (NodeKeys::find_owner(dir)?, restore.id) {
+            (Some((_, id)), _) => id,
+            (None, Some(id)) if roster.owner(id).is_some() => {
                 return Err(format!("the network has or had a node {id}: choose another --id, or none").into());
             }
-            (Err(_), id) => id.map_or_else(|| free_number(roster), Ok)?,
+            (None, id) => id.map_or_else(|| free_number(roster), Ok)?,
         };
         let (peer_address, connector_address) = match &restore.listening.address {
             Some(address) => (address.clone(), lost.connector_address.as_ref().map(|_| address.clone())),

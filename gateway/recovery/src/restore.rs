@@ -38,6 +38,7 @@ use waybill_node::{data_dir, hurrying, kept_files};
 use waybill_setup::config::Ports;
 use waybill_setup::credentials::{NodeKeys, Root, SigningKey};
 use waybill_setup::directory::free_number;
+use waybill_storage::files::is_present;
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
 use waybill_types::calendar::utc;
@@ -141,16 +142,17 @@ impl Restore {
         say: Say<'_>,
     ) -> Result<(), Failure> {
         let root = Root::load(&self.root)?;
-        let begun = NodeKeys::owner(&directory.process().keys).ok().map(|(_, node)| node);
+        let begun = NodeKeys::find_owner(&directory.process().keys)?.map(|(_, node)| node);
         let later_nodes = source.later_nodes(&root, begun);
         let data = &directory.process().data_dir;
-        let earlier = Agreement::load(&directory.process().genesis).map(|it| it.changes().to_vec()).unwrap_or_default();
+        let genesis = &directory.process().genesis;
+        let earlier = if is_present(genesis)? { Agreement::load(genesis)?.changes().to_vec() } else { Vec::new() };
         let successor = directory.make_node(self, source, &root)?;
         // Check everything that can be wrong on this machine before any other node is told anything.
         let ports = directory.prepare(&with_successor(&source.agreement, &successor, &source.kept, &root)?)?.ports;
         let port = directory.port(ports).await?;
         // Once the successor has run, a ledger may have been taken over, so do not seed the ledgers again.
-        let has_run = data_dir::journal(data).exists();
+        let has_run = is_present(&data_dir::journal(data))?;
         let seed = source.seed(data, |_| !has_run).await?;
         later_nodes.check_gap(self.gap, seed.rules, say)?;
 
@@ -290,7 +292,7 @@ async fn finish(
     }
     running.settle_system_ledger().await?;
     running.catch_up().await;
-    let obstacles = running.take_over().await;
+    let obstacles = running.take_over().await?;
 
     let written = node.replicas().into_iter().filter(|replica| may_have_sent(&replica.reader, node.org()));
     let backed_up = source.pieces_of_batches().into_iter().map(|(ledger, ..)| ledger);

@@ -197,9 +197,9 @@ impl RestoringNode<'_> {
 
     /// Takes over the lost nodes' ledgers. Returns the ledgers that could not be taken over in time, each with its
     /// obstacle.
-    pub async fn take_over(&self) -> Vec<(LedgerId, Obstacle)> {
+    pub async fn take_over(&self) -> Result<Vec<(LedgerId, Obstacle)>, Failure> {
         let deadline = self.deadline();
-        let points = &BranchPoints::open(&self.directory.process().data_dir);
+        let points = &BranchPoints::open(&self.directory.process().data_dir)?;
         loop {
             let mut steps = Vec::new();
             for (ledger, step) in self.node.plan_takeovers(self.without()).await {
@@ -215,7 +215,7 @@ impl RestoringNode<'_> {
             };
             if left.iter().all(|(_, obstacle)| is_final(obstacle)) || left.len() == count && Instant::now() >= deadline
             {
-                return left;
+                return Ok(left);
             }
             sleep(ASK_EVERY).await;
         }

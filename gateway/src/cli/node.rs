@@ -20,6 +20,7 @@ use waybill_identity::key_file;
 use waybill_setup::config::{ConnectorConfig, NodeConfig};
 use waybill_setup::credentials::{NodeKeys, Request};
 use waybill_setup::directory::NodeDir;
+use waybill_storage::fault::{Cause, Diagnose};
 use waybill_tasks::Tasks;
 use waybill_types::address::check_node_address;
 use waybill_types::{NodeEntry, NodeId, OrgId};
@@ -127,7 +128,7 @@ pub(super) fn run(kind: Kind, arguments: &RunArguments, out: &Output) -> Result<
             NodeError::Broker(BrokerError::Node(
                 error @ (consensus::NodeError::Outdated(_) | consensus::NodeError::Superseded(_)),
             )) => CliError::Misconfigured(error.to_string()),
-            NodeError::Broker(BrokerError::Node(error)) if error.is_damage() => {
+            NodeError::Broker(BrokerError::Node(error)) if matches!(error.diagnose(), Cause::JournalDamaged { .. }) => {
                 CliError::NotStarted(format!("{error}. Run `waybill recover`").into())
             }
             other => CliError::NotStarted(other.into()),

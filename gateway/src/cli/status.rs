@@ -12,6 +12,7 @@ use waybill_node::data_dir;
 use waybill_setup::credentials::NodeKeys;
 use waybill_setup::directory::NodeDir;
 use waybill_setup::directory::service::Service;
+use waybill_storage::hint::Hint;
 use waybill_types::plural::count;
 
 /// The most entries that a list shows. `--json` prints all of them.
@@ -53,7 +54,8 @@ pub(super) fn run(Arguments { node }: &Arguments, out: &Output) -> Result<(), Cl
 fn of_dir(dir: &NodeDir, address: &str, asked: Result<Status, CliError>) -> Result<Status, CliError> {
     let config = dir.load()?;
     let Ok((org, id)) = NodeKeys::owner(&config.process.keys) else { return asked };
-    if let Some(reason) = Superseded::noted_in(&config.process.data_dir) {
+    // Another user may ask a running node without being able to read its files.
+    if let Some(Some(reason)) = Superseded::noted_in(&config.process.data_dir).or_log("only the node's answer counts") {
         return Err(CliError::NodeDown(format!("node {id} of {org} must not run: {reason}")));
     }
     let start = match Service::of(dir).filter(Service::is_set_up) {

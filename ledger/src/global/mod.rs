@@ -90,6 +90,7 @@ use stage::Stage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_storage::archive::Archive;
+use waybill_storage::fault::{Cause, Diagnose};
 use waybill_storage::table::TableError;
 use waybill_types::{
     Block, Certificate, Codec, DecodeError, Epoch, Header, Height, Leaf, LedgerId, NetworkChange, NetworkId, Rules,
@@ -122,6 +123,17 @@ pub enum StoreError {
     /// The genesis has no organisations.
     #[error("the genesis has no organisations")]
     EmptyGenesis,
+}
+
+impl Diagnose for StoreError {
+    fn diagnose(&self) -> Cause {
+        match self {
+            StoreError::Archive(error) => error.diagnose(),
+            StoreError::Corrupt { .. } => Cause::ArchiveDamaged,
+            StoreError::NewerRules(_) => Cause::OtherFormat,
+            StoreError::OtherNetwork | StoreError::EmptyGenesis => Cause::Unknown,
+        }
+    }
 }
 
 impl From<ReadError> for StoreError {

@@ -1,6 +1,7 @@
 //! Defines the errors of a partition, with one enum for each operation.
 
 use crate::state_machine::BeginError;
+use waybill_storage::fault::{Cause, Diagnose};
 use waybill_storage::table::TableError;
 use waybill_types::checkpoint::CertificateError;
 use waybill_types::{DecodeError, Height, Rules};
@@ -17,6 +18,16 @@ pub enum OpenError {
     /// The stored state belongs to a different network or cluster.
     #[error("the derived state belongs to a different cluster")]
     OtherCluster,
+}
+
+impl Diagnose for OpenError {
+    fn diagnose(&self) -> Cause {
+        match self {
+            OpenError::Archive(error) => error.diagnose(),
+            OpenError::Corrupt(_) => Cause::ArchiveDamaged,
+            OpenError::OtherCluster => Cause::Unknown,
+        }
+    }
 }
 
 /// Why a body cannot be applied. Nothing has changed, and no later body can be applied either.

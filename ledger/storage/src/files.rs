@@ -7,6 +7,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use crate::fault::{Cause, Fault};
+
 /// Who may read a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readers {
@@ -66,9 +68,17 @@ pub fn load(path: &Path) -> io::Result<Option<Vec<u8>>> {
     let Some(bytes) = read_if_present(path)? else { return Ok(None) };
     let (first, second) = bytes.split_at(bytes.len() / 2);
     let content = checked(first).or_else(|| checked(second));
-    content
-        .map(|content| Some(content.to_vec()))
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it is damaged"))
+    Ok(Some(content.ok_or_else(|| Fault::new(Cause::FileDamaged, "it is damaged"))?.to_vec()))
+}
+
+/// Whether there is anything of this name. Unlike [`Path::exists`], it fails if it cannot tell, and counts a link whose
+/// target is missing, as it is on a disk that is not mounted.
+pub fn is_present(path: &Path) -> io::Result<bool> {
+    match path.symlink_metadata() {
+        Ok(_) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(Fault::of(error).at(path.display()).into()),
+    }
 }
 
 /// The content, followed by its CRC-32C.

@@ -34,6 +34,7 @@
 //! | [`table`] | an on-disk sorted table, for data that grows with history |
 //! | [`archive`] | the table with the rows of all ledgers of a node, and the thread that flushes it |
 //! | [`derived`] | the handling of damaged databases that can be rebuilt |
+//! | [`fault`] | the causes of errors: damage, the operating system, or another format |
 //! | [`files`] | the atomic replacement of small files |
 //! | [`hint`] | the way to continue after an optional read has failed |
 //! | [`lock`] | locks that keep a second process out of a directory |
@@ -49,6 +50,7 @@
 
 pub mod archive;
 pub mod derived;
+pub mod fault;
 pub mod files;
 pub mod hint;
 pub mod journal;

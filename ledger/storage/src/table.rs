@@ -5,6 +5,7 @@
 //! survive together or not at all.
 
 use crate::derived;
+use crate::fault::{Cause, Diagnose, Fault};
 use crate::lock::FileLock;
 use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, AnyTree, Cache, Config, DescriptorTable, Guard, SeqNo, SequenceNumberCounter, Slice};
@@ -61,6 +62,22 @@ pub enum TableError {
         /// What is wrong.
         what: String,
     },
+}
+
+impl Diagnose for TableError {
+    fn diagnose(&self) -> Cause {
+        match self {
+            TableError::Io { source, .. } => source.diagnose(),
+            TableError::Locked { .. } => Cause::System,
+            TableError::Damaged { .. } => Cause::ArchiveDamaged,
+        }
+    }
+}
+
+impl From<TableError> for Fault {
+    fn from(error: TableError) -> Self {
+        Fault::of(error)
+    }
 }
 
 /// Memory and open files that several tables share.

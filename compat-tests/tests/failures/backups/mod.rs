@@ -5,6 +5,7 @@
 
 mod destination;
 mod groups;
+mod open_files;
 mod schemas;
 mod snapshot;
 mod two_companies;

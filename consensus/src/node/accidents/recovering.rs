@@ -61,6 +61,11 @@ impl Node {
         })
     }
 
+    /// Whether a read has found damage in the archive, which only the next start repairs.
+    pub fn has_damaged_archive(&self) -> bool {
+        self.0.storage.archive.is_damaged()
+    }
+
     /// The end of the offsets that a ledger with lost blocks is known to have used.
     pub fn known_end(&self, ledger: LedgerId) -> Result<Offset, TableError> {
         rebuild::known_end(&self.0.storage.archive, ledger)

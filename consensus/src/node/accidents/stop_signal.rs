@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use tokio::sync::watch;
+use waybill_storage::fault::Fault;
 use waybill_storage::files;
 use waybill_tasks::Tasks;
 use waybill_types::{Codec, codec_enum};
@@ -61,8 +62,10 @@ impl fmt::Display for ShownBy {
 
 impl Superseded {
     /// Reads the reason that an earlier run of the node has stored in this directory, if any.
-    pub fn noted_in(dir: &Path) -> Option<Self> {
-        SmallFile::new(dir.join(FILE)).load()
+    pub fn noted_in(dir: &Path) -> Result<Option<Self>, Fault> {
+        SmallFile::new(dir.join(FILE)).load_or_advise(
+            "It says why this node must not run again. Remove it, and run `waybill recover --was-reset` before any start",
+        )
     }
 }
 

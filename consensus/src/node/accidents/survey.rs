@@ -52,24 +52,35 @@ impl Survey {
         }
     }
 
-    /// Compares a peer's copy of a ledger with ours. Returns `None` if the peer shows no copy.
-    pub fn copy_at<'a>(&'a self, peer: NodeId, replica: &'a ReplicaHandle) -> BoxFuture<'a, Option<TheirCopy>> {
-        Box::pin(async move {
+    /// Compares a peer's copy of a ledger with ours. Returns `None` if the peer shows no copy. An error means that it
+    /// does not answer, which says nothing about its copy.
+    pub fn copy_at<'a>(
+        &'a self,
+        peer: NodeId,
+        replica: &'a ReplicaHandle,
+    ) -> BoxFuture<'a, Result<Option<TheirCopy>, CallError>> {
+        let compared = async move {
             let peers = &self.0;
             let reader = &replica.reader;
             let enquiry = Enquiry { ledger: replica.ledger, epoch: reader.membership().epoch, reached: None };
-            let answer = peers.call(peer, Service::Standing, enquiry.to_bytes(), ANSWER_TIMEOUT).await.ok()?;
-            let height = TakeoverStatus::from_bytes(&answer).ok()?.height;
-            let last = comparing::header_at(peers, peer, replica.ledger, height).await.ok()??;
+            let answer = peers.call(peer, Service::Standing, enquiry.to_bytes(), ANSWER_TIMEOUT).await?;
+            let height = TakeoverStatus::from_bytes(&answer).map_err(|_| CallError::Refused)?.height;
+            let last = comparing::header_at(peers, peer, replica.ledger, height).await?.ok_or(CallError::Refused)?;
             let both_have = height.min(reader.executed_height());
-            let shared = comparing::last_shared(peers, peer, reader, both_have).await.ok()?;
+            let shared = comparing::last_shared(peers, peer, reader, both_have).await?;
             // Only a block that this node sequenced counts. A predecessor's branch was left out by a takeover, and must
             // not rewind the ledger to that point.
             let is_ours = reader.membership_at(shared + 1).index_of(peers.me()).is_some();
             let is_longer = height > both_have && comparing::proves_later_block(peers, peer, reader).await;
             let parts =
                 shared < both_have && is_ours && comparing::proves_other_block(peers, peer, reader, shared + 1).await;
-            Some(TheirCopy { last, diverges_after: parts.then_some(shared), is_longer })
+            Ok(TheirCopy { last, diverges_after: parts.then_some(shared), is_longer })
+        };
+        Box::pin(async move {
+            match compared.await {
+                Err(CallError::Refused) => Ok(None),
+                compared => compared.map(Some),
+            }
         })
     }
 }

@@ -11,6 +11,7 @@ use waybill_ledger::organisation::Organisation;
 use waybill_links::{Peers, Service};
 use waybill_raft::machines::{GlobalMachine, OrganisationMachine};
 use waybill_raft::{Group, GroupId, LogRecovery, Machine, Options, Setup, Transport, Unreachable};
+use waybill_storage::fault::Fault;
 use waybill_storage::journal::{Journal, StreamId};
 use waybill_tasks::Tasks;
 use waybill_types::NodeId;
@@ -55,9 +56,9 @@ impl Groups {
             let transport = Links(peers.clone());
             let tasks = tasks.clone();
             async move {
-                let log = log.map_err(|error| failed(error.to_string()))?;
+                let log = log.map_err(|error| failed(Fault::of(error)))?;
                 let setup = Setup { id, group, members, log, machine, snapshots, transport, options, tasks };
-                Group::start(setup).await.map_err(|error| failed(error.to_string()))
+                Group::start(setup).await.map_err(|error| failed(Fault::of(error)))
             }
         };
         let (everyone, ours) = network.generations();

@@ -33,8 +33,8 @@ use std::time::Duration;
 use waybill_identity::Identity;
 use waybill_ledger::partition::applied_heights;
 use waybill_raft::{GroupId, LogRecovery};
+use waybill_storage::fault::{Cause, Fault};
 use waybill_storage::files::{self, Readers};
-use waybill_storage::hint::Hint;
 use waybill_storage::journal::{Journal, JournalId, OpenError, Options, Position, StreamId, Visited};
 use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_types::codec::{DecodeError, Reader};
@@ -86,21 +86,22 @@ impl Recovery {
     }
 
     /// Applies the next record. Records that were already applied are skipped.
-    fn visit(&mut self, applied: &Applied, visited: &mut Visited<'_>) -> Result<(), VisitError> {
+    fn visit(&mut self, applied: &Applied, visited: &mut Visited<'_>) -> Result<(), Fault> {
         let stream = visited.stream;
         let position = visited.position;
         if self.last >= Some(position) {
             return Ok(());
         }
         if stream == self.streams.global {
-            self.global.visit(visited)?;
+            self.global.visit(visited).map_err(Fault::of)?;
         } else if stream == self.streams.organisation {
-            self.organisation.visit(visited)?;
+            self.organisation.visit(visited).map_err(Fault::of)?;
         } else {
-            let record = visited.payload()?;
+            let record = visited.payload().map_err(Fault::of)?;
             let new = || Recovered::new(applied.get(&stream).copied().unwrap_or_default());
             if !self.ledgers.entry(stream).or_insert_with(new).visit(position, record) {
-                return Err(format!("the record at {position} has a format that this release does not know").into());
+                let text = format!("the record at {position} has a format that this release does not know");
+                return Err(Fault::new(Cause::OtherFormat, text));
             }
         }
         self.last = Some(position);
@@ -183,32 +184,52 @@ impl Notes {
     }
 
     /// The state from which to resume reading a journal whose oldest segment is `first`. Returns `None` if nothing
-    /// records what came before that segment.
-    fn resume(&self, org: &OrgId, journal: Option<JournalId>, first: u64, applied: &Applied) -> Option<Recovery> {
+    /// records what came before that segment, and fails if a note that may do so cannot be read.
+    fn resume(
+        &self,
+        org: &OrgId,
+        journal: Option<JournalId>,
+        first: u64,
+        applied: &Applied,
+    ) -> Result<Option<Recovery>, Fault> {
         let is_whole = first <= FIRST_SEGMENT;
-        let read = |file| journal.and_then(|journal| Self::read(file, org, journal));
+        let mut unread = None;
+        let mut read = |file| {
+            Self::read(file, org, journal?).unwrap_or_else(|error| {
+                tracing::warn!(%error, "a recovery note of the journal cannot be read");
+                unread.get_or_insert(error);
+                None
+            })
+        };
         let noted = read(&self.newest).or_else(|| read(&self.earlier));
         // If the archive has lost data since the note was written, reread the journal where possible.
         let of_use = |noted: &mut Recovery| noted.advance(applied) || !is_whole;
         let noted = noted.and_then(|mut noted| of_use(&mut noted).then_some(noted));
         match noted.filter(|noted| noted.last.is_some_and(|last| last.segment >= first)) {
-            None if is_whole => Some(Recovery::new(org)),
-            noted => noted,
+            None if is_whole => Ok(Some(Recovery::new(org))),
+            None => unread.map_or(Ok(None), Err),
+            noted => Ok(noted),
         }
     }
 
-    fn read(file: &Path, org: &OrgId, journal: JournalId) -> Option<Recovery> {
-        let note = waybill_storage::files::read_if_present(file).or_log("the whole journal is read")??;
+    /// Reads a note. Returns `None` if it is missing or damaged, or belongs to another journal.
+    fn read(file: &Path, org: &OrgId, journal: JournalId) -> Result<Option<Recovery>, Fault> {
+        let note = files::read_if_present(file).map_err(|error| Fault::of(error).at(file.display()))?;
+        let Some(note) = note else { return Ok(None) };
+        let is_intact = || note.split_last_chunk().is_some_and(|(content, digest)| digest_of(content).0 == *digest);
+        if !note.starts_with(&MAGIC) && is_intact() {
+            return Err(Fault::new(Cause::OtherFormat, "it is a note of another version").at(file.display()));
+        }
         let recovery = Recovery::from_note(org, journal, &note.into());
-        recovery
+        Ok(recovery
             .inspect_err(|error| tracing::warn!(file = %file.display(), %error, "ignoring an unusable recovery note of the journal"))
-            .ok()
+            .ok())
     }
 
     /// Saves a new note, and keeps the previous one.
     fn replace(&self, note: &[u8], org: &OrgId, journal: JournalId) -> Result<(), VisitError> {
         // A damaged note must not overwrite its fallback.
-        if Self::read(&self.newest, org, journal).is_some() {
+        if matches!(Self::read(&self.newest, org, journal), Ok(Some(_))) {
             std::fs::rename(&self.newest, &self.earlier)?;
         }
         Ok(files::replace(&self.newest, note, Readers::Owner)?)
@@ -244,12 +265,12 @@ pub(crate) fn open_journal(
         };
         recovery.ledgers.retain(|stream, _| !deleted.contains(stream));
         let journal = Journal::open(dir, options, &mut |mut visited| {
-            if deleted.contains(&visited.stream) { Ok(()) } else { recovery.visit(applied, &mut visited) }
+            if deleted.contains(&visited.stream) { Ok(()) } else { Ok(recovery.visit(applied, &mut visited)?) }
         })?;
         recovery.forget_before(first);
         Ok((journal, recovery))
     };
-    let Some(resumed) = notes.resume(&identity.org, id, first, applied) else {
+    let Some(resumed) = notes.resume(&identity.org, id, first, applied).map_err(NodeError::File)? else {
         return Err(NodeError::PromisesLost { dir: dir.to_owned(), first, note: notes.newest });
     };
     let opened = match open(resumed) {
@@ -307,11 +328,11 @@ impl JournalTrimmer {
         let org = self.network.org();
         let id = journal.id();
         let first = *journal.segment_numbers().start();
-        let resumed = notes.resume(org, Some(id), first, &applied);
+        let resumed = notes.resume(org, Some(id), first, &applied)?;
         let mut recovery = resumed.ok_or("the recovery note for the removed segments is missing")?;
         let noted_before = recovery.last.map_or(first, |last| last.segment);
         for segment in noted_before..newest {
-            journal.visit(segment, &mut |mut visited| recovery.visit(&applied, &mut visited))?;
+            journal.visit(segment, &mut |mut visited| Ok(recovery.visit(&applied, &mut visited)?))?;
         }
         recovery.forget_before(first);
         for ledger in self.network.global().deleted_ledgers(None) {
@@ -390,7 +411,7 @@ mod tests {
 
     fn read(journal: &Journal, mut recovery: Recovery, applied: &Applied, segments: std::ops::Range<u64>) -> Recovery {
         for segment in segments {
-            journal.visit(segment, &mut |mut visited| recovery.visit(applied, &mut visited)).unwrap();
+            journal.visit(segment, &mut |mut visited| Ok(recovery.visit(applied, &mut visited)?)).unwrap();
         }
         recovery
     }
@@ -406,7 +427,7 @@ mod tests {
         for noted_up_to in 2..=end {
             let begun = read(&journal, Recovery::new(&org()), &applied(5), 1..noted_up_to);
             std::fs::write(&notes.newest, begun.note(journal.id()).unwrap()).unwrap();
-            let resume = |height, first| notes.resume(&org(), Some(journal.id()), first, &applied(height));
+            let resume = |height, first| notes.resume(&org(), Some(journal.id()), first, &applied(height)).unwrap();
             let resumed = read(&journal, resume(9, 1).unwrap(), &applied(9), noted_up_to - 1..end);
             assert_eq!(resumed.note(journal.id()), whole.note(journal.id()), "up to segment {noted_up_to}");
             let last = resume(4, 1).unwrap().last;
@@ -416,7 +437,7 @@ mod tests {
                 "where that is possible"
             );
         }
-        assert!(notes.resume(&org(), Some(JournalId([0; 16])), 2, &applied(9)).is_none(), "another journal's");
+        assert!(notes.resume(&org(), Some(JournalId([0; 16])), 2, &applied(9)).unwrap().is_none(), "another journal's");
         let note = std::fs::read(&notes.newest).unwrap();
         for at in (0..note.len()).step_by(7) {
             let mut damaged = note.clone();
@@ -432,7 +453,7 @@ mod tests {
         let notes = Notes::of(&dir.path().join("journal"));
         let up_to = |segment| read(&journal, Recovery::new(&org()), &Applied::new(), 1..segment);
         let keep = |segment| notes.replace(&up_to(segment).note(journal.id()).unwrap(), &org(), journal.id()).unwrap();
-        let resumed = || notes.resume(&org(), Some(journal.id()), 1, &Applied::new()).unwrap().last;
+        let resumed = || notes.resume(&org(), Some(journal.id()), 1, &Applied::new()).unwrap().unwrap().last;
         keep(2);
         keep(3);
         assert_eq!(resumed(), up_to(3).last);

@@ -211,7 +211,7 @@ impl Broker {
             reconcile::mark_if_new(&dir)
                 .map_err(|source| BrokerError::File { path: dir.display().to_string(), source })?;
         }
-        if branches::will_rewind(&dir) {
+        if branches::will_rewind(&dir).map_err(NodeError::File)? {
             Stores::forget_progress(&dir)
                 .map_err(|source| BrokerError::File { path: dir.display().to_string(), source })?;
         }
@@ -292,7 +292,7 @@ impl Broker {
         let me = Candidate { node: ledgers.node, is_reachable: !settings.listeners.is_empty() };
         let commits = Arc::new(Commits::default());
         let timeout_ms_max = settings.txn_timeout_ms_max;
-        let branches = Branches::open(ledgers.clone(), embedded.clone(), &dir);
+        let branches = Branches::open(ledgers.clone(), embedded.clone(), &dir).map_err(NodeError::File)?;
         let points = branches.points.clone();
         let groups =
             Coordinator::start(consensus.clone(), me, settings.groups, commits.clone(), &points, tasks.clone());

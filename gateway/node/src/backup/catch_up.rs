@@ -145,7 +145,9 @@ impl RestoreCatchUp {
     /// Whether this node has inherited everything that its predecessor's backup from `backup_ms` can contain.
     pub fn has_inherited(&self, backup_ms: u64) -> bool {
         self.0.as_ref().is_some_and(|it| {
-            backup_ms <= SmallFile::new(it.dir.join(INHERITED_BACKUP_FILE)).load().unwrap_or(it.state.read().backup_ms)
+            let noted = SmallFile::new(it.dir.join(INHERITED_BACKUP_FILE)).try_load();
+            let noted = noted.or_log("no backup of the predecessor counts as inherited");
+            noted.is_some_and(|noted| backup_ms <= noted.unwrap_or(it.state.read().backup_ms))
         })
     }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use parking_lot::Mutex;
 use waybill_consensus::node::SmallFile;
+use waybill_storage::fault::Fault;
 use waybill_types::codec_struct;
 
 /// A finished run.
@@ -28,6 +29,11 @@ impl LastBackup {
     pub fn open(dir: &Path) -> Self {
         let file = SmallFile::new(dir.join("last-backup"));
         LastBackup { last: Mutex::new(file.load()), file }
+    }
+
+    /// Reads the last backup from a data directory. Unlike [`open`](Self::open), it fails if the note cannot be read.
+    pub fn noted_in(dir: &Path) -> Result<Option<Completed>, Fault> {
+        SmallFile::new(dir.join("last-backup")).try_load()
     }
 
     /// Returns the last backup, or `None` if the node knows of no backup.

@@ -9,9 +9,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
-use waybill_consensus::node::{Diverged, Node, REWINDS_FILE, Rewinds, SmallFile};
+use waybill_consensus::node::{Diverged, Node, REWINDS_FILE, Rewinds, SmallFile, pending_rewinds};
 use waybill_identity::Peer;
 use waybill_links::Service;
+use waybill_storage::fault::Fault;
 use waybill_tasks::{Tasks, blocking};
 use waybill_types::{Codec, LedgerId};
 
@@ -115,8 +116,8 @@ impl Pending {
 }
 
 /// Whether the next start in this data directory will rewind any ledger.
-pub fn will_rewind(data_dir: &Path) -> bool {
-    SmallFile::new(data_dir.join(REWINDS_FILE)).load::<Rewinds>().is_some_and(|rewinds| !rewinds.is_empty())
+pub fn will_rewind(data_dir: &Path) -> Result<bool, Fault> {
+    Ok(!pending_rewinds(data_dir)?.is_empty())
 }
 
 impl Follower {

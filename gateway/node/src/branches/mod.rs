@@ -37,6 +37,7 @@ use tokio::sync::Mutex;
 use waybill_connector::Connector;
 use waybill_connector::store::Disposal;
 use waybill_consensus::node::SmallFile;
+use waybill_storage::fault::Fault;
 use waybill_tasks::blocking;
 use waybill_types::{Codec, Commitment, Digest, LedgerEntry, LedgerId, NodeId, codec_struct};
 
@@ -87,16 +88,20 @@ codec_struct!(State { repeated, heard, untold, exported, content, left_ms });
 impl Branches {
     /// Loads the state of the branches in a data directory. `connector` is the embedded connector, if this process has
     /// one.
-    pub fn open(ledgers: Ledgers, connector: Option<Arc<Connector>>, data_dir: &Path) -> Self {
+    pub fn open(ledgers: Ledgers, connector: Option<Arc<Connector>>, data_dir: &Path) -> Result<Self, Fault> {
         let file = SmallFile::new(data_dir.join(STATE_FILE));
-        Branches {
-            points: Arc::new(BranchPoints::open(data_dir)),
+        let state = file.load_or_advise(
+            "It notes the revocations and erasures of branches that are yet to be repeated. Remove it, repeat those by \
+             hand, and delete the directory `branches` once you have what you need: erasures no longer reach it",
+        )?;
+        Ok(Branches {
+            points: Arc::new(BranchPoints::open(data_dir)?),
             ledgers,
             connector,
             dir: data_dir.join(DIR),
-            state: Mutex::new(file.load().unwrap_or_default()),
+            state: Mutex::new(state.unwrap_or_default()),
             file,
-        }
+        })
     }
 
     /// Returns the directory that holds the branches' files.

@@ -28,7 +28,7 @@ pub(super) async fn compare(
     replicas.retain(|replica| replica.reader.membership().is_only_of(node.org()));
     replicas.sort_by_key(|replica| describe(&system, replica.ledger));
     let asked = stream::iter(&replicas).map(|replica| {
-        stream::iter(copy.keepers_of(replica)).filter_map(|peer| copy.survey.copy_at(peer, replica)).collect::<Vec<_>>()
+        stream::iter(copy.keepers_of(replica)).filter_map(|peer| copy.copy_at(peer, replica)).collect::<Vec<_>>()
     });
     let copies: Vec<_> = asked.buffered(LEDGERS_AT_ONCE).collect().await;
 

@@ -1,5 +1,6 @@
 //! Starts a copy of a node's ledgers without links, and asks its peers and its backup about the node.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
@@ -10,12 +11,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
-use waybill_consensus::node::{Node, NodeError, NodeParts, REWINDS_FILE, Rewinds, Seeding, Survey};
+use waybill_consensus::node::{Node, NodeParts, REWINDS_FILE, Rewinds, Seeding, Survey, TheirCopy};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::Identity;
 use waybill_node::backup::{Index, RestoreCatchUp, RestoreState, describe};
+use waybill_storage::fault::{Cause, Fault, JournalPlace};
 use waybill_storage::files;
-use waybill_storage::journal::OpenError;
 use waybill_types::{Height, LedgerId, NodeId};
 
 use super::Case;
@@ -31,6 +32,8 @@ pub(super) const OF_THE_KEY: [&str; 7] =
 const PEERS_AWAITED: Duration = Duration::from_secs(8);
 /// How many entries the copy's own elections may have added to the organisation's ledger.
 const ENTRIES_OF_A_START: u64 = 2;
+/// A start repairs the damage that the one before has found in the archive, from parity or else by salvaging it.
+const STARTS_MAX: u32 = 3;
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
 /// A copy of the node that runs on a copy of its ledgers.
@@ -40,6 +43,8 @@ pub(super) struct NodeCopy {
     pub survey: Survey,
     /// The peers that have answered.
     pub answered: BTreeSet<NodeId>,
+    /// Those of them that have left a later question unanswered.
+    interrupted: RefCell<BTreeSet<NodeId>>,
     settled: Settled,
 }
 
@@ -53,16 +58,27 @@ pub(super) async fn examine(
 ) -> Result<(Examination, Option<NodeCopy>), Failure> {
     let data = &case.directory.process().data_dir;
     copy_ledgers(data, &case.scratch())?;
-    let mut journal_damage = None;
-    let (mut node, mut settled) = match start(case).await? {
-        Ok(started) => started,
-        Err(error) => {
-            let reason = error.to_string().replace(&*case.scratch().to_string_lossy(), &data.to_string_lossy());
-            drop_damaged_journal(case, &error).await?;
-            let Ok(started) = start(case).await? else { return Ok((Examination::JournalLost(reason), None)) };
-            journal_damage = Some(reason);
-            started
+    let mut journal_damage: Option<String> = None;
+    let mut truncated_at: Option<Option<JournalPlace>> = None;
+    let (mut node, mut settled) = loop {
+        let fault = match start(case).await? {
+            Ok(started) => break started,
+            Err(fault) => fault,
+        };
+        let Cause::JournalDamaged { from } = fault.cause else {
+            let context = journal_damage.map(|damage| format!("{damage}. Without the damaged part of the journal"));
+            return Err(context.into_iter().fold(fault, Fault::at).into());
+        };
+        let first_damage = journal_damage.get_or_insert(fault.text);
+        // Each further attempt must drop more of the journal than the one before.
+        let is_earlier = |last: &Option<JournalPlace>| {
+            from.as_ref().is_some_and(|from| last.as_ref().is_none_or(|last| from < last))
+        };
+        if !truncated_at.as_ref().is_none_or(is_earlier) {
+            return Ok((Examination::JournalLost(first_damage.clone()), None));
         }
+        drop_damaged_journal(case, from.as_ref()).await?;
+        truncated_at = Some(from);
     };
     let mut completed: BTreeSet<_> = incomplete(&node).iter().map(|replica| replica.ledger).collect();
     if let Some(backup) = backup.filter(|_| !completed.is_empty()) {
@@ -77,7 +93,8 @@ pub(super) async fn examine(
     let port = case.directory.port(prepared.ports).await?;
     let identity = Arc::new(prepared.identity);
     let survey = Survey::start(&node, identity.clone(), port)?;
-    let mut copy = NodeCopy { node, identity, survey, answered: BTreeSet::new(), settled };
+    let mut copy =
+        NodeCopy { node, identity, survey, answered: BTreeSet::new(), interrupted: RefCell::default(), settled };
     let peers = copy.ask_peers().await;
     let statement = backup.and_then(|backup| backup.index.statement.as_ref());
     let examined = Examined {
@@ -88,6 +105,7 @@ pub(super) async fn examine(
         is_beyond_backup: backup.map_or(Ok(false), |backup| copy.is_beyond(&backup.index, data))?,
         completed_by_backup: completed.into_iter().map(|ledger| copy.named(ledger)).collect(),
         incomplete: copy.lost_blocks().await?,
+        interrupted: copy.interrupted.take(),
     };
     Ok((Examination::Started(examined), Some(copy)))
 }
@@ -142,7 +160,7 @@ impl NodeCopy {
                 continue;
             }
             let peers = self.keepers_of(replica);
-            let copies = join_all(peers.iter().map(|peer| self.survey.copy_at(*peer, replica))).await;
+            let copies = join_all(peers.iter().map(|peer| self.copy_at(*peer, replica))).await;
             for (peer, copy) in peers.iter().zip(copies) {
                 if copy.is_some_and(|copy| copy.is_longer || copy.diverges_after.is_some()) {
                     return Some(Peer { node: *peer, org: self.node.roster().owner(*peer)?.clone() });
@@ -159,7 +177,7 @@ impl NodeCopy {
             let Some(heights) = replica.lost_blocks() else { continue };
             let mut height_at_peers = 0;
             for peer in self.keepers_of(&replica) {
-                let theirs = self.survey.copy_at(peer, &replica).await;
+                let theirs = self.copy_at(peer, &replica).await;
                 height_at_peers = height_at_peers.max(theirs.map_or(0, |theirs| theirs.last.height));
             }
             lost.push(LostBlocks {
@@ -172,6 +190,14 @@ impl NodeCopy {
             });
         }
         Ok(lost)
+    }
+
+    /// Asks a peer for its copy of a ledger, and notes if it does not answer.
+    pub async fn copy_at(&self, peer: NodeId, replica: &ReplicaHandle) -> Option<TheirCopy> {
+        self.survey.copy_at(peer, replica).await.unwrap_or_else(|_| {
+            self.interrupted.borrow_mut().insert(peer);
+            None
+        })
     }
 
     /// Returns the peers that have answered and may have a copy of a ledger. No node outside the organisation is asked
@@ -203,39 +229,57 @@ fn incomplete(node: &Node) -> Vec<ReplicaHandle> {
     node.replicas().into_iter().filter(|replica| replica.lost_blocks().is_some() && is_ours(replica)).collect()
 }
 
-/// Starts the copy without links, and waits until it has settled. The inner error means that the journal is damaged.
-async fn start(case: Case<'_>) -> Result<Result<(Node, Settled), NodeError>, Failure> {
-    match Node::start_alone(NodeParts { dir: case.scratch(), preallocate: false, ..case.directory.parts_alone()? })
-        .await
-    {
-        Ok(node) => {
-            let settled = node.settle().await?;
-            Ok(Ok((node, settled)))
+/// Starts the copy without links, and waits until it has settled. The inner error says why the node does not start.
+async fn start(case: Case<'_>) -> Result<Result<(Node, Settled), Fault>, Failure> {
+    let scratch = case.scratch();
+    let mut starts = 0;
+    loop {
+        let parts = NodeParts { dir: scratch.clone(), preallocate: false, ..case.directory.parts_alone()? };
+        let fault = match Node::start_alone(parts).await {
+            Ok(node) => {
+                let settled = node.settle().await;
+                // With a damaged archive, some replicas may not have started, and the others may lack blocks.
+                let fault = match settled {
+                    Ok(settled) if !node.has_damaged_archive() => return Ok(Ok((node, settled))),
+                    Ok(_) => Fault::new(Cause::ArchiveDamaged, "the archive is damaged"),
+                    Err(error) => Fault::of(error),
+                };
+                node.shutdown().await;
+                fault
+            }
+            Err(error) => Fault::of(error),
+        };
+        starts += 1;
+        if fault.cause != Cause::ArchiveDamaged || starts == STARTS_MAX {
+            // The operator knows the node's files, and not their copies.
+            let data = case.directory.process().data_dir.to_string_lossy();
+            return Ok(Err(Fault { text: fault.text.replace(&*scratch.to_string_lossy(), &data), ..fault }));
         }
-        Err(error) if error.is_damage() => Ok(Err(error)),
-        Err(error) => Err(error.into()),
     }
 }
 
-/// Truncates the copy's journal where it is damaged. The copy then looks like a node that was reset.
-async fn drop_damaged_journal(case: Case<'_>, error: &NodeError) -> Result<(), Failure> {
-    if let NodeError::Journal(OpenError::Corrupt { file, offset, .. }) = error {
-        File::options().write(true).open(file)?.set_len(*offset)?;
+/// Truncates the copy's journal where it is damaged, if that place is known. The copy then looks like a node that was
+/// reset.
+async fn drop_damaged_journal(case: Case<'_>, from: Option<&JournalPlace>) -> Result<(), Failure> {
+    // This waits until the failed start has let go of its files.
+    let seeding = Seeding::open(&case.scratch(), case.directory.load()?.genesis.network_id()).await?;
+    if let Some(JournalPlace { file, offset }) = from {
         for entry in fs::read_dir(case.scratch().join("journal"))? {
             let path = entry?.path();
-            if path.extension() == file.extension() && path > *file {
+            if path == *file && *offset > 0 {
+                File::options().write(true).open(file)?.set_len(*offset)?;
+            } else if path.extension() == file.extension() && path >= *file {
                 fs::remove_file(path)?;
             }
         }
     }
-    let seeding = Seeding::open(&case.scratch(), case.directory.load()?.genesis.network_id()).await?;
     seeding.do_without_journal()?;
     seeding.finish()
 }
 
 fn copy_ledgers(data: &Path, scratch: &Path) -> Result<(), Failure> {
     files::remove_dir(scratch)?;
-    fs::create_dir_all(scratch)?;
+    fs::create_dir_all(scratch).map_err(|error| Fault::of(error).at(scratch.display()))?;
     if fs::metadata(scratch)?.uid() != fs::metadata(data)?.uid() {
         return Err(format!(
             "run this as root, or as the user that owns {}: the node could not read its new files otherwise",
@@ -243,9 +287,11 @@ fn copy_ledgers(data: &Path, scratch: &Path) -> Result<(), Failure> {
         )
         .into());
     }
-    for name in OF_THE_KEY.iter().filter(|name| data.join(name).exists()) {
-        copy(&data.join(name), &scratch.join(name))
-            .map_err(|error| format!("{name} cannot be copied to {}: {error}", scratch.display()))?;
+    for name in OF_THE_KEY {
+        if files::is_present(&data.join(name))? {
+            let failed = |error| Fault::of(error).at(format!("{name} cannot be copied to {}", scratch.display()));
+            copy(&data.join(name), &scratch.join(name)).map_err(failed)?;
+        }
     }
     Ok(())
 }

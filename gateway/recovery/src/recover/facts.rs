@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use waybill_consensus::node::{Obstacle, Superseded};
 use waybill_node::branches::BranchCost;
 use waybill_node::health::Kind;
+use waybill_storage::fault::Fault;
 use waybill_types::{Height, LedgerId, NodeId, Offset, OrgId};
 
 /// Everything that the decision may depend on. A field is `None` until the decision has [asked](Enquiry) for it.
@@ -19,6 +20,8 @@ pub struct Facts {
     pub subject: Subject,
     /// What a running node says of itself.
     pub status: Option<Status>,
+    /// The error with which an enquiry has failed.
+    pub(super) fault: Option<Fault>,
     pub(super) standing: Option<Standing>,
     pub(super) certificate: Option<Certificate>,
     pub(super) examination: Option<Examination>,
@@ -35,6 +38,7 @@ impl Facts {
             options,
             subject,
             status: None,
+            fault: None,
             standing: None,
             certificate: None,
             examination: None,
@@ -87,6 +91,8 @@ pub struct Options {
     pub trusts_clock: bool,
     /// `--dismiss-all`.
     pub dismisses_all: bool,
+    /// `--without`.
+    pub without: BTreeSet<OrgId>,
     /// `--gap`.
     pub gap: Option<u32>,
 }
@@ -98,6 +104,13 @@ pub enum Subject {
     Running,
     /// This directory has no node, or only the beginning of a restore from a backup.
     NoNode(PathBuf),
+    /// A directory that has a node's journal, but lacks its configuration or its keys.
+    Remains {
+        /// The journal's directory.
+        journal: PathBuf,
+        /// The missing file or directory.
+        missing: PathBuf,
+    },
     /// A directory in which an earlier run has begun to replace the node.
     HalfReplaced {
         /// What the plan of that run has named as lost.
@@ -150,8 +163,8 @@ pub(super) struct Standing {
     pub has_run: bool,
     /// Why an earlier run of the node has stopped for good.
     pub superseded: Option<Superseded>,
-    /// The address of the last backup that the node knows of.
-    pub last_backup: Option<String>,
+    /// The address of the last backup that the node knows of, or why the note of it cannot be read.
+    pub last_backup: Result<Option<String>, Fault>,
 }
 
 /// A node's certificate for links.
@@ -195,6 +208,8 @@ pub(super) struct Examined {
     pub completed_by_backup: Vec<Ledger>,
     /// The other ledgers that the node sequences alone, and that have lost blocks.
     pub incomplete: Vec<LostBlocks>,
+    /// The peers that have answered at first, and then left a question about a ledger unanswered.
+    pub interrupted: BTreeSet<NodeId>,
 }
 
 impl Examined {

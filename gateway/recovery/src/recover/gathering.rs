@@ -1,14 +1,17 @@
 //! Answers the decision's enquiries about a directory in which no node runs.
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 use waybill_consensus::node::Superseded;
 use waybill_consensus::wall_ms;
 use waybill_ledger::genesis::Agreement;
 use waybill_node::backup::{LastBackup, RestoreState};
 use waybill_node::branches::Branch;
+use waybill_node::data_dir;
+use waybill_setup::credentials::NodeKeys;
 use waybill_setup::credentials::renewal::{self, Current};
-use waybill_setup::credentials::{CredentialsError, NodeKeys};
+use waybill_storage::files;
 use waybill_types::{Member, NodeId};
 
 use super::comparison::compare;
@@ -59,18 +62,24 @@ impl<'a> Workbench<'a> {
 
     /// Finds out what is in the directory.
     pub fn subject(&self) -> Result<Subject, Failure> {
-        let no_node = Subject::NoNode(self.asked.restore.dir.path().to_owned());
-        let Some(config) = self.directory.map(Directory::process) else { return Ok(no_node) };
+        let dir = self.asked.restore.dir.path();
+        let without_node = |data: &Path, missing: PathBuf| {
+            let journal = data_dir::journal(data);
+            let remains = files::is_present(&journal)?.then_some(Subject::Remains { journal, missing });
+            Ok(remains.unwrap_or_else(|| Subject::NoNode(dir.to_owned())))
+        };
+        let Some(config) = self.directory.map(Directory::process) else {
+            return without_node(&dir.join("data"), self.asked.restore.dir.config());
+        };
         if let Some(handover) = Handover::unfinished(self.case()?)? {
             return Ok(Subject::HalfReplaced { lost: handover.lost });
         }
         if RestoreState::load(&config.data_dir)?.is_some_and(|state| !state.is_finished) {
-            return Ok(no_node);
+            return Ok(Subject::NoNode(dir.to_owned()));
         }
-        match NodeKeys::owner(&config.keys) {
-            Ok(_) => Ok(Subject::Stopped),
-            Err(CredentialsError::NoKeys(_)) => Ok(no_node),
-            Err(error) => Err(error.into()),
+        match NodeKeys::find_owner(&config.keys)? {
+            Some(_) => Ok(Subject::Stopped),
+            None => without_node(&config.data_dir, config.keys.join("node")),
         }
     }
 
@@ -179,9 +188,9 @@ fn standing(case: Case<'_>) -> Result<Standing, Failure> {
         node,
         data_dir: config.data_dir.clone(),
         is_listed: config.own_agreement()?.roster().node(node).is_some(),
-        has_run: !NodeKeys::are_unused(&config.keys),
-        superseded: Superseded::noted_in(&config.data_dir),
-        last_backup: LastBackup::open(&config.data_dir).get().map(|last| last.destination),
+        has_run: !NodeKeys::are_unused(&config.keys) || files::is_present(&data_dir::journal(&config.data_dir))?,
+        superseded: Superseded::noted_in(&config.data_dir)?,
+        last_backup: LastBackup::noted_in(&config.data_dir).map(|last| last.map(|last| last.destination)),
     })
 }
 

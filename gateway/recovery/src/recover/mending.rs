@@ -99,7 +99,7 @@ async fn take_over(Case { asked, directory, say }: Case<'_>, survivor: Survivor,
             crate::groups::start_at_last_commits(&node, say).await?;
         }
         running.catch_up().await;
-        let obstacles = running.take_over().await;
+        let obstacles = running.take_over().await?;
         for (ledger, obstacle) in &obstacles {
             say(format!("{}: NOT taken over: {obstacle}.", describe(&node.global().system(), *ledger)));
         }

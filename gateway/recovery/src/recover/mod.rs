@@ -39,13 +39,19 @@ mod succession;
 mod wording;
 
 use std::cell::RefCell;
+use std::error::Error;
+use std::io;
+use std::iter::successors;
 use std::path::PathBuf;
 
+use waybill_consensus::node::NodeError;
 use waybill_ledger::genesis::Agreement;
 use waybill_node::data_dir;
 use waybill_setup::config::ProcessConfig;
 use waybill_setup::credentials::Root;
+use waybill_storage::fault::{Cause, Diagnose, Fault};
 use waybill_storage::files;
+use waybill_storage::table::TableError;
 
 use super::directory::Directory;
 use super::source::Source;
@@ -112,17 +118,21 @@ impl Recover {
     /// Makes one plan and prints it. Returns the steps that were carried out.
     async fn run_plan(&self, bench: &mut Workbench<'_>, earlier_steps: Option<&[Step]>) -> Result<Vec<Step>, Failure> {
         let say = bench.say;
-        let mut facts = Facts::new(self.options(), bench.subject()?);
+        let mut facts = Facts::new(self.options(), bench.subject().map_err(with_remedy)?);
         let (plan, verdict) = loop {
             match decide(&facts) {
-                Decision::Needs(enquiry) => Box::pin(bench.gather(enquiry, &mut facts)).await?,
+                Decision::Needs(enquiry) => {
+                    if let Err(error) = Box::pin(bench.gather(enquiry, &mut facts)).await {
+                        facts.fault = Some(fault_in(&error).ok_or(error)?);
+                    }
+                }
                 Decision::Refusal(plan, refusal) => break (plan, Err(refusal.into())),
                 Decision::Plan(plan) if earlier_steps == Some(&plan.steps[..]) => {
                     break (plan, Err("the steps that were taken have had no effect".into()));
                 }
                 Decision::Plan(plan) => {
                     let rehearsed = Box::pin(bench.rehearse(&plan)).await;
-                    break (plan, rehearsed);
+                    break (plan, rehearsed.map_err(with_remedy));
                 }
             }
         };
@@ -147,6 +157,7 @@ impl Recover {
             was_reset: self.was_reset,
             trusts_clock: false,
             dismisses_all: self.restore.dismisses_all,
+            without: self.restore.without.clone(),
             gap: self.restore.gap,
         }
     }
@@ -160,6 +171,25 @@ impl Recover {
         self.presented.replace(Some(all));
         plan.print(self.is_confirmed, say);
     }
+}
+
+/// Returns the fault behind an error of the node's storage or of the operating system. Returns `None` for other errors,
+/// whose texts say what to do.
+fn fault_in(error: &Failure) -> Option<Fault> {
+    let outermost: &(dyn Error + 'static) = error.as_ref();
+    let cause = successors(Some(outermost), |&error| error.source()).find_map(|error| {
+        let of_system = error.downcast_ref::<io::Error>().map(Diagnose::diagnose).filter(|it| *it != Cause::Unknown);
+        of_system
+            .or_else(|| error.downcast_ref::<Fault>().map(|fault| fault.cause.clone()))
+            .or_else(|| error.downcast_ref::<NodeError>().map(Diagnose::diagnose))
+            .or_else(|| error.downcast_ref::<TableError>().map(Diagnose::diagnose))
+    });
+    Some(Fault::new(cause?, error))
+}
+
+/// Adds what to do to an error from before the first step.
+fn with_remedy(error: Failure) -> Failure {
+    fault_in(&error).map_or(error, |fault| Refusal::Fault(fault).into())
 }
 
 impl Case<'_> {

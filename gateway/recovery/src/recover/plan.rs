@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use waybill_consensus::node::{Obstacle, Rewinds};
+use waybill_storage::fault::Fault;
 use waybill_types::{Height, LedgerId, NodeId, Offset};
 
 use super::facts::{Branch, Ledger, Peer};
@@ -197,6 +198,19 @@ pub(super) enum Advice {
 /// Why there is no plan. Nothing is changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
+    /// The node cannot be examined, and nothing shows that a recovery would help.
+    Fault(Fault),
+    /// The node's journal is there, and this file or directory is not.
+    Remains {
+        /// The journal's directory.
+        journal: PathBuf,
+        /// What is missing.
+        missing: PathBuf,
+    },
+    /// The note of the last backup cannot be read, and the operator has not said which backup to use.
+    LastBackupUnknown(Fault),
+    /// Only lost blocks call for a successor, and this peer, which may have them, has stopped answering.
+    PeerInterrupted(Peer),
     /// `--was-reset` was given for a running node.
     ResetOfRunningNode,
     /// This directory has no node, and no backup is named.

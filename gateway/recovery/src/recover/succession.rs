@@ -108,8 +108,10 @@ async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> 
     let node = &copy.node;
     let data = &case.directory.process().data_dir;
     let prepared = case.directory.load()?;
-    for name in [branches::STATE_FILE, branch_points::FILE].into_iter().filter(|name| data.join(name).exists()) {
-        fs::copy(data.join(name), case.scratch().join(name))?;
+    for name in [branches::STATE_FILE, branch_points::FILE] {
+        if files::is_present(&data.join(name))? {
+            fs::copy(data.join(name), case.scratch().join(name))?;
+        }
     }
     let mut connector = None;
     if prepared.has_connector {
@@ -136,7 +138,7 @@ async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> 
         opening: Default::default(),
         choosing: Default::default(),
     };
-    let store = Branches::open(ledgers, connector.clone(), &case.scratch());
+    let store = Branches::open(ledgers, connector.clone(), &case.scratch())?;
     let kept = async {
         store.keep(branches).await?;
         // Release only the payloads of ledgers that vanish whole. A ledger that continues may have the same batch at
@@ -331,7 +333,7 @@ fn last_block_ms(node: &Node) -> Result<u64, ReadError> {
 
 /// Moves the branches file by file, since the node may already have begun to write the same branch.
 fn move_branches(from: &Path, to: &Path) -> Result<(), Failure> {
-    if !from.exists() {
+    if !files::is_present(from)? {
         return Ok(());
     }
     for branch in names_in(from)? {
@@ -347,8 +349,11 @@ fn names_in(dir: &Path) -> io::Result<Vec<OsString>> {
 /// Moves those of the files or directories that exist.
 fn move_all(names: impl IntoIterator<Item: AsRef<Path>>, from: &Path, to: &Path) -> Result<(), Failure> {
     fs::create_dir_all(to)?;
-    for name in names.into_iter().filter(|name| from.join(name).exists()) {
+    for name in names {
         let path = from.join(&name);
+        if !files::is_present(&path)? {
+            continue;
+        }
         fs::rename(&path, to.join(&name))
             .map_err(|error| format!("{} cannot be moved to {}: {error}", path.display(), to.display()))?;
     }

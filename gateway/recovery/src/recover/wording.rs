@@ -3,6 +3,7 @@
 use std::fmt;
 
 use waybill_setup::credentials::IF_THE_ROOT_IS_LOST;
+use waybill_storage::fault::Cause;
 use waybill_types::calendar::utc;
 use waybill_types::plural::{agreeing, count};
 
@@ -259,6 +260,25 @@ impl Advice {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Refusal::Fault(fault) => write!(f, "{fault}. Nothing was changed. {}", remedy(&fault.cause)),
+            Refusal::Remains { journal, missing } => write!(
+                f,
+                "{} is the journal of a node, but {} is missing: put that back, or move what is left of the node \
+                 away, and name its backup with --backup",
+                journal.display(),
+                missing.display()
+            ),
+            Refusal::LastBackupUnknown(fault) => write!(
+                f,
+                "{fault}. That file says where the node's backup is: name the backup with --backup, or go on without \
+                 one with --no-backup"
+            ),
+            Refusal::PeerInterrupted(peer) => write!(
+                f,
+                "{peer} may have the missing blocks, and has stopped answering: run this again, or give its blocks up \
+                 with --without {}",
+                peer.org
+            ),
             Refusal::ResetOfRunningNode => {
                 f.write_str("--was-reset is for a stopped node: stop it, and run this on its machine")
             }
@@ -301,3 +321,26 @@ impl fmt::Display for Refusal {
 }
 
 impl std::error::Error for Refusal {}
+
+/// Returns what the operator can do about an error with this cause.
+fn remedy(cause: &Cause) -> &'static str {
+    match cause {
+        Cause::System => {
+            "This is no sign of damage. Check that the disk is mounted, works and has room, that this user may use the \
+             node's files, and that `ulimit -n` allows enough open files. Then run this again"
+        }
+        Cause::OtherFormat => {
+            "This is no sign of damage. Run this again with the release of Waybill that the node last ran, or a later one"
+        }
+        Cause::JournalDamaged { .. } | Cause::ArchiveDamaged => {
+            "The damage has outlasted a repair, so the disk may be failing. Copy the node to another disk and run this \
+             again there, or restore its backup into an empty directory"
+        }
+        Cause::FileDamaged => "Check the disk, and run this again once that file is dealt with",
+        Cause::Unknown => {
+            "The cause is not known, so a successor might lose what can still be saved. Keep a copy of the node's \
+             directory, and report this error. If you cannot wait, move `journal` out of the data directory, and run \
+             this again: the plan then says what a successor loses"
+        }
+    }
+}

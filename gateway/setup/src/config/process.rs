@@ -237,8 +237,7 @@ impl ProcessConfig {
     /// network, that includes the changes that are noted in the data directory.
     pub(crate) fn seen_by(&self, agreement: Agreement, org: &OrgId) -> std::io::Result<Agreement> {
         let file = self.data_dir.join(REMOVAL_FILE);
-        let unreadable = |error| std::io::Error::other(format!("{}: {error}", file.display()));
-        let noted: Option<Vec<NetworkChange>> = SmallFile::new(file.clone()).try_load().map_err(unreadable)?;
+        let noted: Option<Vec<NetworkChange>> = SmallFile::new(file).try_load()?;
         Ok(agreement.seen_by(org, &noted.unwrap_or_default()))
     }
 

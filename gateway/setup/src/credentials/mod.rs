@@ -308,6 +308,14 @@ impl NodeKeys {
         owner.ok_or_else(|| file_error(&path)(io::Error::other("not an organisation and a node's number")))
     }
 
+    /// Like [`owner`](Self::owner). Returns `None` only if the directory has no keys.
+    pub fn find_owner(dir: &Path) -> Result<Option<(OrgId, NodeId)>, CredentialsError> {
+        match Self::owner(dir) {
+            Err(CredentialsError::NoKeys(_)) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
     /// The public key for its votes and envelopes.
     pub fn public_key(&self) -> PublicKey {
         self.signing.public_key()

@@ -12,6 +12,7 @@ mod costs;
 mod damage;
 mod deferring;
 mod detector;
+mod diagnoses;
 mod disks;
 mod erasing_by_name;
 mod evidence_retention;

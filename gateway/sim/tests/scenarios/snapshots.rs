@@ -346,7 +346,7 @@ fn a_sealed_batch_comes_from_the_backup_if_the_key_of_its_rewrite_is_lost() {
 }
 
 /// The files below a directory, each with its length and its first bytes.
-fn contents(sim: &Sim, dir: &str) -> Vec<(PathBuf, u64, Vec<u8>)> {
+pub(crate) fn contents(sim: &Sim, dir: &str) -> Vec<(PathBuf, u64, Vec<u8>)> {
     let describe = |path: PathBuf| {
         let file = fs::File::open(&path).expect("a listed file");
         let mut start = Vec::new();

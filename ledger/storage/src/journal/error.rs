@@ -5,7 +5,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::directory::segment_path;
 use super::format::Position;
+use crate::fault::{Cause, Diagnose, Fault, JournalPlace};
 
 /// Why a journal cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -86,6 +88,26 @@ impl OpenError {
     }
 }
 
+impl Diagnose for OpenError {
+    fn diagnose(&self) -> Cause {
+        match self {
+            OpenError::Corrupt { file, offset, .. } => damaged_from(file.clone(), *offset),
+            OpenError::MissingSegment { dir, segment } => damaged_from(segment_path(dir, *segment), 0),
+            OpenError::EndsBefore { .. } => Cause::JournalDamaged { from: None },
+            OpenError::Locked { .. } => Cause::System,
+            OpenError::Io { source, .. } => source.diagnose(),
+            OpenError::Visitor { source, .. } => {
+                source.downcast_ref::<Fault>().map_or(Cause::Unknown, |fault| fault.cause.clone())
+            }
+            OpenError::Option { .. } => Cause::Unknown,
+        }
+    }
+}
+
+fn damaged_from(file: PathBuf, offset: u64) -> Cause {
+    Cause::JournalDamaged { from: Some(JournalPlace { file, offset }) }
+}
+
 /// Why an append is refused. Nothing is queued, and its callback is dropped without being called.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
@@ -135,6 +157,16 @@ pub enum ReadError {
         /// The I/O error.
         source: io::Error,
     },
+}
+
+impl Diagnose for ReadError {
+    fn diagnose(&self) -> Cause {
+        match self {
+            ReadError::UnknownSegment { .. } => Cause::JournalDamaged { from: None },
+            ReadError::Corrupt { file, position, .. } => damaged_from(file.clone(), position.offset.into()),
+            ReadError::Io { source, .. } => source.diagnose(),
+        }
+    }
 }
 
 /// Aborts the process. After a failed write or sync the disk's content is unknown: the kernel may have dropped the

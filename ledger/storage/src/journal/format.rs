@@ -191,6 +191,12 @@ pub(super) fn parse_segment_header(block: &[u8], number: u64) -> Result<u64, &'s
     Ok(u64_at(header, 16))
 }
 
+/// Whether a segment's header passes its checksum, and has the magic of another version.
+pub(super) fn is_of_other_version(block: &[u8]) -> bool {
+    let header = block.get(..SEGMENT_HEADER_BYTES);
+    header.is_some_and(|header| header[0..8] != SEGMENT_MAGIC && crc32c::crc32c(&header[..24]) == u32_at(header, 24))
+}
+
 /// Recovers the nonce of a segment whose header fails its checksum, from the first record's header at the end of
 /// `start`. In a reused file that record may be stale, so the damaged segment header must still agree with it in either
 /// the nonce or the checksum.

@@ -293,7 +293,7 @@ impl Journal {
 
     /// The number of the oldest segment in `dir`, if there is one. Nothing is changed.
     pub fn first_segment_in(dir: &Path) -> Result<Option<u64>, OpenError> {
-        if !dir.exists() {
+        if !crate::files::is_present(dir).map_err(OpenError::io("find", dir))? {
             return Ok(None);
         }
         Ok(directory::list(dir, true)?.segments.first().copied())

@@ -15,6 +15,7 @@ use rustix::fs::Advice;
 
 use super::format::{self, FIRST_RECORD};
 use super::{Options, directory};
+use crate::fault::{Cause, Fault};
 
 /// How many idle files are kept open for reading. A payload store has thousands of segments, and the default limit is
 /// 1,024 open files per process.
@@ -216,6 +217,10 @@ fn open_segment(dir: &Path, number: u64) -> Result<Segment, SegmentError> {
         Ok(file) => file,
         Err(source) => return Err(SegmentError::Io { file: path, source }),
     };
+    if format::is_of_other_version(&block) {
+        let source = Fault::new(Cause::OtherFormat, "it is a segment of another version of the journal").into();
+        return Err(SegmentError::Io { file: path, source });
+    }
     match format::parse_segment_header(&block, number)
         .or_else(|what| format::nonce_despite_damage(&block, number).ok_or(what))
     {

@@ -27,6 +27,7 @@ use ring::rand::{SystemRandom, generate};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use waybill_identity::Identity;
+use waybill_storage::fault::Fault;
 use waybill_storage::journal::Journal;
 use waybill_types::NetworkId;
 
@@ -64,11 +65,10 @@ impl History {
         identity: Arc<Identity>,
         journal: Arc<Journal>,
         stop_signal: StopSignal,
-    ) -> Self {
+    ) -> Result<Self, Fault> {
         let file = SmallFile::new(dir.join("history"));
-        let chain =
-            Mutex::new(file.try_load().map_or_else(|_| Chain::forgotten(crate::wall_ms()), Option::unwrap_or_default));
-        History {
+        let chain = Mutex::new(file.load_or_replace(|| Chain::forgotten(crate::wall_ms()))?.unwrap_or_default());
+        Ok(History {
             file,
             network,
             identity,
@@ -77,7 +77,7 @@ impl History {
             chain,
             run: AtomicU64::new(0),
             newest: Default::default(),
-        }
+        })
     }
 
     /// A statement that covers all that the node has written so far.

@@ -26,6 +26,8 @@ pub enum Doubt {
     Jump,
     /// Most organisations of the core have another time.
     Core,
+    /// The file with the time of the last run cannot be read.
+    NoRecord,
 }
 
 impl fmt::Display for Doubt {
@@ -37,6 +39,7 @@ impl fmt::Display for Doubt {
             Doubt::WentBack(from_ms) => write!(f, "the clock has gone back from {}", utc(*from_ms)),
             Doubt::Jump => f.write_str("the machine's clock has jumped since it started"),
             Doubt::Core => f.write_str("most of the core has another time"),
+            Doubt::NoRecord => f.write_str("the file `time`, which says when it last ran, cannot be read"),
         }
     }
 }
@@ -78,6 +81,12 @@ impl Judge {
             (now_ms + JUMP_MS < record.certain_ms).then_some(Doubt::WentBack(record.certain_ms))
         };
         Judge { record, doubt, looked_ms: now_ms, overrules_core: false }
+    }
+
+    /// Starts in doubt, since the time of the last run cannot be read.
+    pub fn without_record(now_ms: u64) -> Self {
+        let record = Record { certain_ms: 0, doubted_for_ms: 0 };
+        Judge { doubt: Some(Doubt::NoRecord), ..Judge::start(Some(record), now_ms) }
     }
 
     pub fn look(&mut self, seen: Seen) {

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use waybill_storage::hint::Hint;
 use waybill_types::OrgId;
 
 use super::history::History;
@@ -60,7 +61,10 @@ impl Time {
     /// Loads the stored time. A new node has nothing to lose, so it need not wait to compare the core's clocks.
     pub(crate) fn open(dir: &Path, clock: Clock, is_new: bool) -> Self {
         let file = SmallFile::new(dir.join("time"));
-        let judge = Judge::start(file.load(), clock.now_ms());
+        let judge = match file.try_load().or_log("the node doubts its clock") {
+            Some(record) => Judge::start(record, clock.now_ms()),
+            None => Judge::without_record(clock.now_ms()),
+        };
         let is_certain = AtomicBool::new(is_new && judge.doubt.is_none());
         let behind_ms = AtomicU64::new(judge.record.certain_ms.saturating_sub(clock.now_ms()));
         Time { clock, file, judge: Mutex::new(judge), is_certain, behind_ms }

@@ -1,6 +1,7 @@
 //! Decides what `waybill recover` does. Nothing here reads a file, a socket or a clock.
 //!
 //! ```text
+//! an enquiry has failed         -> refuse
 //! it runs                       -> requests that it can serve, and what must wait until it is stopped
 //! no node                       -> a successor from the backup
 //! an unfinished succession      -> continue it
@@ -18,7 +19,7 @@ use waybill_node::health::Kind;
 use waybill_types::takeover::GAP;
 
 use super::facts::{
-    Answer, Comparison, Enquiry, Examination, Examined, Facts, LostBlocks, Options, Standing, Subject, Validity,
+    Answer, Comparison, Enquiry, Examination, Examined, Facts, LostBlocks, Options, Peer, Standing, Subject, Validity,
 };
 use super::plan::{Advice, Finding, Keeper, Loss, Plan, Refusal, Repair, Request, Step, Succession, Witness};
 
@@ -45,6 +46,9 @@ pub enum Decision {
 /// Decides on the steps of a recovery.
 pub fn decide(facts: &Facts) -> Decision {
     let mut plan = Plan::default();
+    if let Some(fault) = &facts.fault {
+        return Decision::Refusal(plan, Refusal::Fault(fault.clone()));
+    }
     let decided = match &facts.subject {
         Subject::Running => for_running_node(facts, &mut plan),
         Subject::NoNode(dir) => match &facts.options.backup {
@@ -56,6 +60,9 @@ pub fn decide(facts: &Facts) -> Decision {
             }
             None => Err(Refusal::NoNodeNorBackup(dir.clone()).into()),
         },
+        Subject::Remains { journal, missing } => {
+            Err(Refusal::Remains { journal: journal.clone(), missing: missing.clone() }.into())
+        }
         Subject::HalfReplaced { lost } => {
             plan.found.push(Finding::Unfinished);
             plan.steps.push(Step::Continue);
@@ -149,7 +156,7 @@ fn for_stopped_node(facts: &Facts, plan: &mut Plan) -> Result<(), Halt> {
         return Ok(());
     }
 
-    let backup = chosen_backup(options, standing);
+    let backup = chosen_backup(options, standing)?;
     let examined = match known(&facts.examination, Enquiry::Examination { backup: backup.clone() })? {
         Examination::Started(examined) => examined,
         Examination::JournalLost(reason) => {
@@ -160,16 +167,25 @@ fn for_stopped_node(facts: &Facts, plan: &mut Plan) -> Result<(), Halt> {
     let witness = witness_of_reset(options, standing, examined)?;
     plan.found.extend(witness.clone().map(Finding::Reset));
     plan.found.extend(examined.journal_damage.clone().map(Finding::JournalDamaged));
-    let silent = examined.peers.iter().filter(|(_, answer)| *answer == Answer::Silent);
+    let is_interrupted = |peer: &Peer| examined.interrupted.contains(&peer.node);
+    let silent = examined.peers.iter().filter(|(peer, answer)| *answer == Answer::Silent || is_interrupted(peer));
     let silent = Vec::from_iter(silent.map(|(peer, _)| peer.clone()));
     if !silent.is_empty() {
         plan.found.push(Finding::Silent(silent));
     }
-    let mut needs_successor = witness.is_some() || examined.journal_damage.is_some();
+    let has_lost_votes = witness.is_some() || examined.journal_damage.is_some();
+    let mut has_lost_blocks = false;
     for lost in &examined.incomplete {
-        needs_successor |= needs_takeover(lost, options.gap.unwrap_or(GAP), plan)?;
+        has_lost_blocks |= needs_takeover(lost, options.gap.unwrap_or(GAP), plan)?;
     }
-    if needs_successor {
+    let mut peers = examined.peers.iter().map(|(peer, _)| peer);
+    if has_lost_blocks
+        && !has_lost_votes
+        && let Some(peer) = peers.find(|peer| is_interrupted(peer) && !options.without.contains(&peer.org))
+    {
+        return Err(Refusal::PeerInterrupted(peer.clone()).into());
+    }
+    if has_lost_votes || has_lost_blocks {
         // A successor gets a certificate of its own.
         return replace(facts, standing, Some(examined), backup, plan);
     }
@@ -180,8 +196,11 @@ fn for_stopped_node(facts: &Facts, plan: &mut Plan) -> Result<(), Halt> {
 }
 
 /// Returns the address of the backup to use.
-fn chosen_backup(options: &Options, standing: &Standing) -> Option<String> {
-    options.backup.clone().or_else(|| standing.last_backup.clone().filter(|_| !options.ignores_backup))
+fn chosen_backup(options: &Options, standing: &Standing) -> Result<Option<String>, Refusal> {
+    if options.backup.is_some() || options.ignores_backup {
+        return Ok(options.backup.clone());
+    }
+    standing.last_backup.clone().map_err(Refusal::LastBackupUnknown)
 }
 
 /// Returns who knows that the node was reset, if anybody does.
