@@ -452,6 +452,26 @@ mod tests {
     }
 
     #[test]
+    fn a_snapshot_that_cannot_be_read_or_has_another_format_is_not_taken_for_a_damaged_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let stored = make(&Snapshots::open(dir.path()).unwrap(), 5, b"some content");
+        let cause = || Snapshots::open(dir.path()).map(|opened| opened.newest().is_some()).map_err(|it| it.diagnose());
+        let mut bytes = fs::read(&stored.path).unwrap();
+        bytes[MAGIC.len() - 1] += 1;
+        fs::write(&stored.path, &bytes).unwrap();
+        assert_eq!(cause(), Ok(false), "its digest does not match");
+
+        bytes.truncate(bytes.len() - DIGEST_BYTES);
+        bytes.extend(digest_of(&bytes[..]).unwrap());
+        fs::write(&stored.path, &bytes).unwrap();
+        assert_eq!(cause(), Err(Cause::OtherFormat));
+
+        fs::remove_file(&stored.path).unwrap();
+        std::os::unix::fs::symlink(&stored.path, &stored.path).unwrap();
+        assert_eq!(cause(), Err(Cause::System));
+    }
+
+    #[test]
     fn a_file_that_is_shorter_than_its_parts_is_refused_even_with_the_right_digest() {
         for length in 0..MAGIC.len() + 4 {
             let mut file = MAGIC.to_vec();

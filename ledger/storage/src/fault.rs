@@ -101,3 +101,16 @@ impl<E: Diagnose> Diagnose for &E {
         (**self).diagnose()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_survives_an_io_error_and_is_never_read_from_a_text() {
+        let damage = Fault::new(Cause::FileDamaged, "it is damaged (os error 5)");
+        assert_eq!(Fault::of(io::Error::from(damage.clone())), damage);
+        assert_eq!(io::Error::from_raw_os_error(24).diagnose(), Cause::System);
+        assert_eq!(io::Error::new(io::ErrorKind::InvalidData, "it is damaged").diagnose(), Cause::Unknown);
+    }
+}

@@ -5,6 +5,7 @@ use std::fs::OpenOptions;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::sync::Arc;
+use waybill_storage::fault::{Cause, Diagnose};
 
 use bytes::Bytes;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
@@ -208,5 +209,8 @@ async fn a_member_that_lost_its_log_or_its_state_does_not_start() {
     assert!(matches!(lost_state, Some(StartError::StateLost { applied: None, .. })), "{lost_state:?}");
     let lost_log = start(&elsewhere.path().join("journal"), &snapshots).await.err();
     assert!(matches!(lost_log, Some(StartError::LogLost { .. })), "{lost_log:?}");
+    for lost in [lost_state, lost_log] {
+        assert_eq!(lost.map(|error| error.diagnose()), Some(Cause::JournalDamaged { from: None }));
+    }
     start(&journal, &snapshots).await.unwrap().shutdown().await;
 }

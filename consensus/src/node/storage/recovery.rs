@@ -447,6 +447,23 @@ mod tests {
     }
 
     #[test]
+    fn a_note_that_cannot_be_read_or_has_another_version_is_not_taken_for_a_lost_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let notes = Notes::of(&dir.path().join("journal"));
+        let resumed = |first| {
+            let resumed = notes.resume(&org(), Some(JournalId([0; 16])), first, &Applied::new());
+            resumed.map(|it| it.is_some()).map_err(|fault| fault.cause)
+        };
+        assert_eq!(resumed(2), Ok(false));
+        std::fs::write(&notes.newest, [&b"WBRECOV2"[..], &digest_of(b"WBRECOV2").0].concat()).unwrap();
+        assert_eq!(resumed(2), Err(Cause::OtherFormat));
+        std::fs::remove_file(&notes.newest).unwrap();
+        std::fs::create_dir(&notes.newest).unwrap();
+        assert_eq!(resumed(2), Err(Cause::System));
+        assert_eq!(resumed(1), Ok(true), "a whole journal needs no note");
+    }
+
+    #[test]
     fn a_damaged_note_does_not_replace_the_one_that_stands_in_for_it() {
         let dir = tempfile::tempdir().unwrap();
         let journal = written(dir.path());

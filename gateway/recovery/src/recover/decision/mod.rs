@@ -11,6 +11,9 @@
 //! otherwise                     -> repairs after which it keeps its key
 //! ```
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeSet;
 
 use waybill_consensus::node::{ShownBy, Superseded};
