@@ -3,7 +3,7 @@
 use super::inbound::{Acceptor, Reader, greet};
 use super::outbound::{Offer, Queue, carry};
 use super::protocol::{Protocol, TWO_WAY};
-use super::{Peers, REFUSAL_INTERVAL, UNEXPECTED, WELCOME, about};
+use super::{Peers, REFUSAL_INTERVAL, TAKEN, UNEXPECTED, WELCOME, about, first_instance};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -151,7 +151,7 @@ impl Dialler {
         let Some(address) = &settings.address else { return std::future::pending().await };
         let mut reports = Reports::default();
         loop {
-            let failure = match self.dial(address, settings).await {
+            let failure = match self.dial(address, settings, queue).await {
                 Ok(link) => return link,
                 Err(failure) => failure,
             };
@@ -164,14 +164,14 @@ impl Dialler {
     }
 
     /// Returns once the peer has accepted us.
-    async fn dial(&self, address: &str, settings: &LinkSettings) -> Result<Link, Failure> {
+    async fn dial(&self, address: &str, settings: &LinkSettings, queue: &Queue) -> Result<Link, Failure> {
         let socket = waybill_transport::dial(address, settings.route, DIAL_TIMEOUT).await?;
-        let shaken = timeout(DIAL_TIMEOUT, self.shake_hands(socket, !settings.can_be_dialled)).await;
+        let shaken = timeout(DIAL_TIMEOUT, self.shake_hands(socket, !settings.can_be_dialled, queue)).await;
         let late = || io::Error::other(format!("{address} accepts the connection, but no node answers there in time"));
         Ok(shaken.unwrap_or_else(|_| Err(late().into()))?)
     }
 
-    async fn shake_hands(&self, socket: TcpStream, is_two_way: bool) -> Result<Link, HandshakeError> {
+    async fn shake_hands(&self, socket: TcpStream, is_two_way: bool, queue: &Queue) -> Result<Link, HandshakeError> {
         let Acceptor { directory, identity, .. } = &*self.links;
         let name = directory.server_name(self.node).map_err(io::Error::other)?;
         let tls = directory.client_config(identity, self.node).map_err(io::Error::other)?;
@@ -184,6 +184,7 @@ impl Dialler {
             }
         };
         let failed = |reason: String| Err(io::Error::other(reason).into());
+        queue.await_greeting();
         match stream.read_u8().await? {
             WELCOME if is_two_way && stream.get_ref().1.alpn_protocol() != Some(TWO_WAY) => {
                 failed("the peer's release cannot link to a node without an address: it must be upgraded".into())
@@ -194,6 +195,10 @@ impl Dialler {
                 Ok(Link { stream: stream.into(), writer })
             }
             UNEXPECTED => failed("the peer does not know yet that we share a topic: it has to catch up".into()),
+            TAKEN => {
+                self.links.handler.on_turned_away(self.node, first_instance::read_answer(&mut stream).await?);
+                failed("the peer says that another instance of this node is connected to it".into())
+            }
             other => failed(format!("the peer sent an unexpected greeting, {other}")),
         }
     }

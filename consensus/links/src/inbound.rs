@@ -1,11 +1,13 @@
 //! Accepts incoming links: authenticates the peer, then passes its frames to the handler.
 //!
-//! An authenticated peer can occupy only one link, its newest, and its share of memory ([`PeerBudget`]).
+//! An authenticated peer can occupy only one link and its share of memory ([`PeerBudget`]). That link is its newest,
+//! unless [a clone](super::first_instance) has dialled that.
 
+use super::first_instance::{self, Newcomer};
 use super::frame::Frame;
 use super::protocol::{Protocol, TWO_WAY};
 use super::room::{PeerBudget, QueuePermit};
-use super::{About, Handler, Limits, LinkTasks, REFUSAL_INTERVAL, Service, Shared, UNEXPECTED, WELCOME};
+use super::{About, Handler, Limits, LinkTasks, Peers, REFUSAL_INTERVAL, Service, Shared, UNEXPECTED, WELCOME};
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -59,7 +61,11 @@ pub(super) struct Dialled {
     links: watch::Sender<u64>,
     /// Held by the link that is being read.
     turn: Mutex<()>,
+    /// Held while a new link waits to learn whether it may replace that one.
+    deciding: Mutex<()>,
     links_open: AtomicU64,
+    /// When the last bytes arrived.
+    heard_at: parking_lot::Mutex<Option<Instant>>,
 }
 
 /// Counts a link as long as it is read.
@@ -111,6 +117,15 @@ impl Acceptor {
         let tls = self.directory.server_config(&self.identity).map_err(io::Error::other)?;
         let mut stream = arrival.accept(Protocol::accept(&tls.config)).await.map_err(|error| tls.explain(error))?;
         let admitted = self.directory.admit(stream.get_ref().1.peer_certificates().unwrap_or_default())?;
+        match self.judge_newcomer(admitted.peer.node).await {
+            Newcomer::Welcome => {}
+            Newcomer::TurnedAway(answer) => {
+                first_instance::turn_away(&mut stream, &answer).await?;
+                let Peer { node, org } = &admitted.peer;
+                return Err(io::Error::other(format!("node {node} of {org} runs twice, and the first stays")).into());
+            }
+            Newcomer::OneTooMany => return Ok(()),
+        }
         if stream.get_ref().1.alpn_protocol() != Some(TWO_WAY) {
             let welcomed = async { greet(&mut stream, WELCOME).await.map(|()| Box::new(stream) as Reader) };
             return self.serve(&admitted, welcomed, None).await;
@@ -120,6 +135,15 @@ impl Acceptor {
             None => greet(&mut stream, UNEXPECTED).await?,
         }
         Ok(())
+    }
+
+    /// Decides whether a new link of a peer may replace the one that we read.
+    async fn judge_newcomer(&self, node: NodeId) -> Newcomer {
+        let dialled = self.shared.dialled.get(&node).map(|dialled| dialled.clone());
+        let alive = dialled.filter(|dialled| dialled.is_heard(first_instance::SILENCE_MAX));
+        let Some(dialled) = alive.filter(|_| self.handler.keeps_first_instances()) else { return Newcomer::Welcome };
+        let Ok(_deciding) = dialled.deciding.try_lock() else { return Newcomer::OneTooMany };
+        first_instance::ask(&Peers { shared: self.shared.clone() }, node, dialled.turn.lock()).await
     }
 
     /// Reads a peer's link until it breaks or is silent for too long, the peer dials a new one, or its certificate is
@@ -206,6 +230,7 @@ impl Acceptor {
             if read == 0 {
                 return Ok(());
             }
+            *dialled.heard_at.lock() = Some(Instant::now());
         }
     }
 
@@ -248,8 +273,15 @@ impl Dialled {
             calls,
             links: watch::Sender::new(0),
             turn: Mutex::new(()),
+            deciding: Mutex::new(()),
             links_open: AtomicU64::new(0),
+            heard_at: parking_lot::Mutex::default(),
         }
+    }
+
+    /// Whether a link is being read, and has been silent for less than `silence_max`.
+    fn is_heard(&self, silence_max: Duration) -> bool {
+        self.links_open.load(Ordering::Relaxed) > 0 && self.heard_at.lock().is_some_and(|at| at.elapsed() < silence_max)
     }
 
     pub(super) fn received(&self) -> Received {

@@ -33,6 +33,7 @@
 //! |---|---|
 //! | `follow`, `dialler` | one outgoing link for each node in the directory; keeping one such link up |
 //! | `outbound`, `inbound` | a link's bounded queue and its writer; accepting links, and reading their frames |
+//! | `first_instance` | keeping a peer's link when a clone of that peer dials us |
 //! | `room` | the bound on one peer's data that is queued in this node |
 //! | `frame`, `protocol` | the frames that a link carries; its version, and the services that nodes can call |
 //! | `about` | which release each peer runs |
@@ -42,6 +43,7 @@
 
 mod about;
 mod dialler;
+mod first_instance;
 mod follow;
 mod frame;
 #[cfg(feature = "fuzzing")]
@@ -90,6 +92,14 @@ pub trait Handler: Send + Sync + 'static {
     fn on_call(&self, from: Peer, service: Service, request: Bytes) -> BoxFuture<'_, Option<Bytes>>;
     /// The link to `peer` has been established. Anything sent earlier may have been lost.
     fn on_connected(&self, peer: NodeId);
+    /// Whether a peer that still answers [`Service::Restate`] keeps its link against a second instance of itself.
+    /// Otherwise the newest link always wins.
+    fn keeps_first_instances(&self) -> bool {
+        false
+    }
+    /// `peer` has refused our link, and claims that another instance of this node has given it this `answer` to
+    /// [`Service::Restate`]. The claim is not verified, and the peer is dialled again.
+    fn on_turned_away(&self, _peer: NodeId, _answer: Bytes) {}
 }
 
 /// The limits of links.
@@ -240,6 +250,11 @@ impl Peers {
         self.shared.link(node).is_some_and(|link| link.is_connected())
     }
 
+    /// Whether a peer that we have dialled has proved its identity, and is still deciding whether to accept the link.
+    pub fn is_deciding(&self, node: NodeId) -> bool {
+        self.shared.link(node).is_some_and(|link| link.awaits_greeting())
+    }
+
     /// The last reason why the link to a node is down, and what to do about it. `None` while it is up, and for a node
     /// to which this one does not link.
     pub fn why_down(&self, node: NodeId) -> Option<String> {
@@ -323,6 +338,9 @@ impl Drop for LinkTasks {
 const WELCOME: u8 = 1;
 /// Sent in place of `WELCOME` on a two-way link from a node to which the accepting side does not link.
 const UNEXPECTED: u8 = 2;
+/// Sent in place of `WELCOME` if another instance of the dialling node has the link. Releases before 0.5 take it for an
+/// unexpected greeting, and dial again.
+const TAKEN: u8 = 3;
 
 /// A node whose certificate needs renewing keeps retrying, so log its refusal only once per interval.
 const REFUSAL_INTERVAL: Duration = Duration::from_secs(60);

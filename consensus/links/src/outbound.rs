@@ -72,6 +72,8 @@ struct State {
     overflow: Notify,
     /// Whether the peer refused our certificate when we last dialled.
     refuses_us: AtomicBool,
+    /// Whether we have dialled and finished the handshake, and the peer's greeting has not arrived yet.
+    awaits_greeting: AtomicBool,
     why_down: Mutex<String>,
     /// The newest two-way link that the peer has dialled, until the writer takes it.
     offer: Mutex<Option<Offer>>,
@@ -131,6 +133,10 @@ impl Outbound {
 
     pub(super) fn refuses_us(&self) -> bool {
         self.state.refuses_us.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn awaits_greeting(&self) -> bool {
+        self.state.awaits_greeting.load(Ordering::Relaxed)
     }
 
     pub(super) fn is_connected(&self) -> bool {
@@ -224,12 +230,19 @@ impl Queue {
         self.state.connects.fetch_add(1, Ordering::Relaxed);
         self.state.refuses_us.store(false, Ordering::Relaxed);
         self.state.protocol.send_replace(Some(protocol));
+        self.state.awaits_greeting.store(false, Ordering::Relaxed);
+    }
+
+    /// Notes that the handshake is over. That lasts until the link is up, or is known to be down.
+    pub(super) fn await_greeting(&self) {
+        self.state.awaits_greeting.store(true, Ordering::Relaxed);
     }
 
     /// Records why the link is down, and whether that is because the peer refuses our certificate.
     pub(super) fn note_down(&self, reason: String, refuses_us: bool) {
         *self.state.why_down.lock() = reason;
         self.state.refuses_us.store(refuses_us, Ordering::Relaxed);
+        self.state.awaits_greeting.store(false, Ordering::Relaxed);
     }
 
     /// Resolves when the peer has offered a two-way link, without taking the offer.

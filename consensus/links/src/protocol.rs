@@ -124,6 +124,10 @@ pub enum Service {
     CaughtUp = 77,
     /// The caller's own restrictions that its takeover has left out of the node's copy of the system ledger.
     LeftOut = 70,
+    /// A fresh statement of the node's history, because a second instance of the node has dialled the caller.
+    Restate = 80,
+    /// The changes of the network that a second successor of the system ledger has, and the caller's ledger lacks.
+    Rivals = 81,
 }
 
 /// What a call can tell a hidden member about others.
@@ -171,6 +175,8 @@ impl Service {
             | Service::Share
             | Service::Deletions
             | Service::History
+            | Service::Restate
+            | Service::Rivals
             | Service::Branch
             | Service::LeftOut
             | Service::Reclaim
@@ -213,6 +219,8 @@ impl Service {
             Service::About
             | Service::Load
             | Service::History
+            | Service::Restate
+            | Service::Rivals
             | Service::DialBack
             | Service::Countersign
             | Service::Countersigned
@@ -255,6 +263,8 @@ impl Service {
             | Service::Share
             | Service::Deletions
             | Service::History
+            | Service::Restate
+            | Service::Rivals
             | Service::Branch
             | Service::LeftOut
             | Service::Reclaim

@@ -1,6 +1,6 @@
 //! Assembles a node from its parts, and starts its tasks.
 
-use super::accidents::history::{Announcer, History, PeerStatements};
+use super::accidents::history::{Announcer, History, PeerStatements, Restater};
 use super::accidents::repair::Repairer;
 use super::accidents::stop_signal::{StopSignal, Superseded};
 use super::accidents::stranded::StrandedLedgerFetcher;
@@ -257,7 +257,10 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     let time = Arc::new(Time::open(&dir, liveness.clock(), is_new));
     let asked_at = Instant::now();
     if !is_new && !history_wait.is_zero() {
-        announcer.ask_at_start(&peers, history_wait).await;
+        tokio::select! {
+            () = announcer.ask_at_start(&peers, history_wait) => {}
+            _ = stop_signal.wait() => {}
+        }
     }
     if let Some(reason) = stop_signal.superseded() {
         storage.close().await;
@@ -344,6 +347,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         work.restarting("system-changes", submitter.clone(), extract::Submitter::run);
         work.restarting("succession", succession, Succession::run);
         work.restarting("history", (announcer.clone(), peers.clone()), |(announcer, peers)| announcer.run(peers));
+        work.restarting("fresh-statements", Restater::register(history.clone(), &services), Restater::run);
         work.restarting("history-of-peers", peer_statements.clone(), PeerStatements::run);
         let watch = time::Watch {
             time: time.clone(),

@@ -2,10 +2,12 @@
 //!
 //! It uses links on which this node neither signs nor answers anything.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use waybill_identity::{Identity, Peer};
 use waybill_transport::Port;
 use waybill_types::{ClusterId, Codec, Header, Height, NodeId};
@@ -20,7 +22,10 @@ use waybill_links::{BoxFuture, CallError, Handler, Limits, Peers, QueuePermit, S
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The links of a node that was [started alone](Node::start_alone). They close when that node shuts down.
-pub struct Survey(Peers);
+pub struct Survey {
+    peers: Peers,
+    handler: Arc<Silent>,
+}
 
 /// Another node's copy of a ledger.
 #[derive(Clone, Debug)]
@@ -38,15 +43,17 @@ impl Survey {
     /// Starts connecting to the other nodes.
     pub fn start(node: &Node, identity: Arc<Identity>, port: Port) -> Result<Self, NodeError> {
         let directory = node.0.directory.clone();
-        Ok(Survey(Peers::start(identity, directory, port, Limits::default(), Arc::new(Silent), node.tasks())?))
+        let handler = Arc::<Silent>::default();
+        let peers = Peers::start(identity, directory, port, Limits::default(), handler.clone(), node.tasks())?;
+        Ok(Survey { peers, handler })
     }
 
     /// The newest statement of ours that a peer keeps. An error means that it does not answer.
     pub async fn statement_at(&self, peer: NodeId) -> Result<Option<Statement>, CallError> {
-        if !self.0.is_connected(peer) {
-            return Err(CallError::NoLink);
+        if !self.peers.is_connected(peer) {
+            return self.handler.turned_away.lock().get(&peer).cloned().map(Some).ok_or(CallError::NoLink);
         }
-        match self.0.call(peer, Service::History, Exchange::default().to_bytes(), ANSWER_TIMEOUT).await {
+        match self.peers.call(peer, Service::History, Exchange::default().to_bytes(), ANSWER_TIMEOUT).await {
             Err(CallError::Refused) => Ok(None),
             answer => Ok(Codec::from_bytes(&answer?).unwrap_or_default()),
         }
@@ -60,7 +67,7 @@ impl Survey {
         replica: &'a ReplicaHandle,
     ) -> BoxFuture<'a, Result<Option<TheirCopy>, CallError>> {
         let compared = async move {
-            let peers = &self.0;
+            let peers = &self.peers;
             let reader = &replica.reader;
             let enquiry = Enquiry { ledger: replica.ledger, epoch: reader.membership().epoch, reached: None };
             let answer = peers.call(peer, Service::Standing, enquiry.to_bytes(), ANSWER_TIMEOUT).await?;
@@ -85,7 +92,11 @@ impl Survey {
     }
 }
 
-struct Silent;
+#[derive(Default)]
+struct Silent {
+    /// The statements that peers have shown in place of a link, because another instance of the node is connected.
+    turned_away: Mutex<BTreeMap<NodeId, Statement>>,
+}
 
 impl Handler for Silent {
     fn on_message(&self, _: NodeId, _: ClusterId, _: Bytes, _: QueuePermit) {}
@@ -95,4 +106,10 @@ impl Handler for Silent {
     }
 
     fn on_connected(&self, _: NodeId) {}
+
+    fn on_turned_away(&self, peer: NodeId, answer: Bytes) {
+        if let Ok(Some(statement)) = Codec::from_bytes(&answer) {
+            self.turned_away.lock().insert(peer, statement);
+        }
+    }
 }

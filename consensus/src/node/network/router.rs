@@ -49,4 +49,12 @@ impl Handler for Router {
             }
         });
     }
+
+    fn keeps_first_instances(&self) -> bool {
+        true
+    }
+
+    fn on_turned_away(&self, peer: NodeId, answer: Bytes) {
+        self.announcer.on_turned_away(peer, &answer);
+    }
 }

@@ -15,6 +15,8 @@ const A_WHILE: Duration = Duration::from_secs(8);
 pub(super) enum Accident {
     /// A machine is reset to a snapshot of its running node.
     Snapshot(&'static str),
+    /// A snapshot of a running node boots on another machine, at once or after this time.
+    Clone(&'static str, Duration),
     /// A node boots once with its clock a year ahead.
     ClockAhead(&'static str),
     /// One bit of a node's archive flips. The number chooses which.
@@ -30,7 +32,7 @@ pub(super) enum Accident {
 }
 
 impl Accident {
-    /// Seven consecutive seeds have each one that their networks allow.
+    /// Seven consecutive seeds have each one that their networks allow. Snapshots and clones take turns.
     pub fn draw(plan: &Plan, seed: u64, random: &mut Random) -> Self {
         let of_three = plan.organisations_of_three();
         let alone = TRADERS.into_iter().find(|name| !of_three.contains(name));
@@ -43,6 +45,7 @@ impl Accident {
             (4, _, Some(trader)) => Accident::OldMachine(trader),
             (5, ..) => Accident::YearsPass,
             (6, ..) => Accident::FlippedBit(node, random.below(1 << 30) as u64),
+            _ if seed / 7 % 2 == 1 => Accident::Clone(node, A_WHILE * random.below(2) as u32),
             _ => Accident::Snapshot(node),
         }
     }
@@ -51,6 +54,7 @@ impl Accident {
         wait_until_all_are_ready(sim);
         match self {
             Accident::Snapshot(name) => reset(plan, sim, name),
+            Accident::Clone(name, age) => boot_clone(sim, name, age),
             Accident::ClockAhead(name) => boot_ahead(sim, name),
             Accident::FlippedBit(name, choice) => {
                 sim.allow_alert("damaged-archive");
@@ -91,6 +95,17 @@ fn reset(plan: &Plan, sim: &mut Sim, name: &'static str) {
         }),
         _ => reset_and_recover(sim, ""),
     }
+}
+
+fn boot_clone(sim: &mut Sim, name: &'static str, age: Duration) {
+    // The promise is for a node that is connected, and the links may still be down after the last fault.
+    sim.sleep(A_WHILE);
+    sim.snapshot(name);
+    sim.sleep(age);
+    let clone = sim.boot_snapshot_elsewhere(name, "runs twice");
+    sim.retire(clone);
+    sim.sleep(A_WHILE);
+    assert!(sim.is_running(name), "{name} has stopped for its clone");
 }
 
 fn boot_ahead(sim: &mut Sim, name: &'static str) {

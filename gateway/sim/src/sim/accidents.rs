@@ -7,6 +7,7 @@ use waybill_checker::groups::Group;
 use waybill_checker::lapses::Cause;
 
 use super::{Joining, Sim, organisation_of};
+use crate::system::network;
 
 /// For clocks.
 pub const DAY_MS: i64 = 24 * 3_600_000;
@@ -38,6 +39,17 @@ impl Sim {
         self.add_host(other, Joining::AsMember);
         self.copy(&format!("{name}.snapshot"), other);
         other
+    }
+
+    /// Gives a machine's address to another, or back to itself. Connections that stand are not affected.
+    pub fn move_address(&mut self, of: &str, to: &str) {
+        self.note(format_args!("the address of {of} leads to {to}"));
+        network::redirect(of, to);
+    }
+
+    /// Adds an empty machine, such as `acme-new`, for a restore.
+    pub fn add_machine(&mut self, name: &'static str) {
+        self.add_host(name, Joining::AsMember);
     }
 
     /// Waits until a node has ended by itself, with this reason in its log.

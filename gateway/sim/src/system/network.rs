@@ -2,6 +2,7 @@
 
 use super::{System, elapsed, this_machine};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -15,6 +16,13 @@ use waybill_tasks::BoxFuture;
 use waybill_transport::simulation::{Acceptor, Connection, Network};
 
 static TRAFFIC: AtomicU64 = AtomicU64::new(0);
+/// The host names that lead to another machine than their own.
+static REDIRECTS: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+
+/// Makes new connections to the host name `from` reach the machine `to`.
+pub fn redirect(from: &str, to: &str) {
+    REDIRECTS.lock().insert(from.to_owned(), to.to_owned());
+}
 
 /// A hash of the time and length of every write. It shows a difference between two runs that leaves no line in their
 /// traces.
@@ -34,6 +42,8 @@ impl Sockets {
 
 impl Network for System {
     fn connect<'a>(&self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
+        let redirected = |(host, port)| Some(format!("{}:{port}", REDIRECTS.lock().get(host)?));
+        let address = address.rsplit_once(':').and_then(redirected).unwrap_or_else(|| address.to_owned());
         Box::pin(async move { TcpStream::connect(address).await.map(Socket::register) })
     }
 

@@ -6,6 +6,7 @@ mod attacks;
 mod branches;
 mod choices;
 mod clocks;
+mod clones;
 mod common;
 mod copies;
 mod costs;

@@ -20,6 +20,7 @@ seeds! {
     a_core_of_four_keeps_the_promises_and_replays: 2 "--twice",
     a_hidden_member_beside_three_nodes_at_acme: 3,
     two_companies_with_three_nodes_at_globex: 6,
+    a_hub_in_which_a_clone_boots: 49,
 }
 
 /// This seed has a restore, which reads `RUST_LOG` itself.

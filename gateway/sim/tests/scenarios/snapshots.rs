@@ -199,11 +199,7 @@ fn a_clone_stops_and_cannot_be_recovered_while_the_original_goes_on() {
         sim.sleep(TOLD_WITHIN);
         let clone = sim.boot_snapshot_elsewhere("acme", "runs twice");
         sim.refuses(clone, "recover --yes", "still runs");
-        // A member's clone and its original take turns at their one link, so the clone may start before it gets an
-        // answer.
-        let clone = sim.copy_snapshot_elsewhere("globex");
-        sim.spawn(clone);
-        sim.ends(clone, "runs twice");
+        let clone = sim.boot_snapshot_elsewhere("globex", "runs twice");
         sim.refuses(clone, "recover --yes", "still runs");
         sim.send("acme", "orders", "c=3");
         sim.reads("globex", "orders", "0:a=first 1:b=2 2:c=3");

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -25,6 +26,8 @@ const ROUND: Duration = Duration::from_secs(1);
 /// How many peers get a statement in one round, so that a hub's cost does not grow with its members.
 const TOLD_PER_ROUND: usize = 8;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How much longer a start waits for peers that are finding out whether another instance of this node still runs.
+const DECIDED_WITHIN: Duration = Duration::from_secs(4);
 const LOOK_FOR_LINK_EVERY: Duration = Duration::from_millis(20);
 
 pub struct Announcer {
@@ -53,6 +56,14 @@ impl Announcer {
         self.new_contact.notify_one();
     }
 
+    /// Checks what a peer has shown us in place of a link.
+    pub fn on_turned_away(&self, peer: NodeId, answer: &Bytes) {
+        if let Ok(Some(statement)) = Option::<Statement>::from_bytes(answer) {
+            // The check itself stops the node.
+            let _ = self.history.check(&statement, ShownBy::Peer(self.network.name_of(peer)));
+        }
+    }
+
     /// Waits up to `limit` for answers from most of the nodes that are likely to have our last statement. This runs
     /// before the node signs anything.
     pub async fn ask_at_start(&self, peers: &Peers, limit: Duration) {
@@ -61,16 +72,19 @@ impl Announcer {
         let organisations: BTreeSet<_> = roster.must_be_heard(own).chain([own]).collect();
         let mut awaited = self.network.linked();
         awaited.retain(|member| member.node != peers.me() && organisations.contains(&member.org));
-        let answers = FuturesUnordered::new();
-        for node in awaited.iter().map(|member| member.node) {
-            answers.push(async move {
-                while !peers.is_connected(node) || !self.exchange(peers, node, Exchange::default()).await {
-                    sleep(LOOK_FOR_LINK_EVERY).await;
-                }
-            });
-        }
+        let ask = |node| async move {
+            while !peers.is_connected(node) || !self.exchange(peers, node, Exchange::default()).await {
+                sleep(LOOK_FOR_LINK_EVERY).await;
+            }
+        };
+        let answers: FuturesUnordered<_> = awaited.iter().map(|member| ask(member.node)).collect();
         // Peers that are offline now are asked when they return.
         let _ = timeout(limit, answers.take(TOLD_PER_ROUND.min(awaited.len() / 2 + 1)).count()).await;
+
+        // A peer that holds our link back has a link to an earlier instance. Whether that still runs or not, the peer
+        // is likely to have a statement that we lack.
+        let deciding = awaited.iter().map(|member| member.node).filter(|node| peers.is_deciding(*node));
+        let _ = timeout(DECIDED_WITHIN, join_all(deciding.map(ask))).await;
     }
 
     pub async fn run(self: Arc<Self>, peers: Peers) {

@@ -5,17 +5,20 @@
 //! next contact: they show it -> our current key has signed it, and our chain lacks it -> this node is a copy, and
 //! stops
 //! ```
-//! Only the node's own key can sign such a statement, so no partner can stop a node.
+//! Only the node's own key can sign such a statement, so no partner can stop a node. While a node is connected, its
+//! peers give no link to another instance, and show that one a fresh statement of the first.
 //!
 //! | module | job |
 //! |---|---|
 //! | `chain` | the chain and its statements |
 //! | `announcing` | gives our statements to peers, and checks which ones they have kept |
 //! | `keeping` | keeps the peers' statements |
+//! | `restating` | makes a fresh statement for a peer that a clone has dialled |
 
 mod announcing;
 mod chain;
 mod keeping;
+mod restating;
 
 use std::io;
 use std::path::Path;
@@ -37,6 +40,7 @@ pub(crate) use announcing::Announcer;
 use chain::Chain;
 pub use chain::Statement;
 pub(crate) use keeping::{Exchange, PeerStatements};
+pub(crate) use restating::Restater;
 
 /// The chain of this node's own history, from which it signs statements.
 pub struct History {
@@ -82,12 +86,23 @@ impl History {
 
     /// A statement that covers all that the node has written so far.
     pub async fn statement(&self) -> io::Result<Statement> {
+        self.state(false).await
+    }
+
+    /// A new statement, even if the node has written nothing since the last. No earlier copy of the node has it.
+    pub async fn fresh_statement(&self) -> io::Result<Statement> {
+        self.state(true).await
+    }
+
+    async fn state(&self, is_fresh: bool) -> io::Result<Statement> {
         let mut newest = self.newest.lock().await;
         let run = self.run();
         let journal_appends = self.journal.appends();
         let mut chain = self.chain.lock().clone();
         match newest.as_ref().filter(|newest| newest.run == run) {
-            Some(newest) if newest.journal_appends == journal_appends => return Ok(newest.statement.clone()),
+            Some(newest) if newest.journal_appends == journal_appends && !is_fresh => {
+                return Ok(newest.statement.clone());
+            }
             Some(newest) => chain.advance(newest.made_at.elapsed().as_secs()),
             None => {
                 let random: [u8; 16] =
