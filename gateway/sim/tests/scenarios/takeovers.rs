@@ -90,3 +90,29 @@ fn a_new_node_continues_from_partners_and_a_longer_history_raises_alerts() {
         sim.receipt_says("umbrella", "orders", 1, "by acme");
     });
 }
+
+/// The core would refuse the partition's further headers as forged, again and again.
+#[test]
+fn a_member_cannot_give_up_blocks_of_which_the_core_has_the_headers() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.share("globex", "replies", &[("waybill.visibility", "parties")], &["acme"]);
+        sim.send("globex", "replies", "a=1");
+        sim.has_signed("globex", "replies", 0, "received acme");
+        sim.back_up("globex");
+        sim.revoke("globex", "acme", "replies");
+        sim.sleep(Duration::from_secs(5));
+        sim.send("globex", "replies", "b=lost");
+        sim.sleep(Duration::from_secs(5));
+
+        assert_has(&sim.restore("globex"), &["the network knows of block"]);
+        let line = "network take-over --root globex.root --without acme";
+        sim.says("globex", line, "is NOT taken over: the network knows of block");
+        sim.stop("acme");
+        sim.says("globex", line, "is NOT taken over: no node of the core answers");
+        sim.start(&["acme"]);
+        sim.sleep(Duration::from_secs(10));
+        sim.reads("globex", "replies", "0:a=1");
+        assert!(sim.alerts("acme").iter().all(|alert| alert["kind"] != "forged-blocks"));
+    });
+}

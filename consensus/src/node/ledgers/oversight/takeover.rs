@@ -9,7 +9,7 @@
 //! roots choose the node of the core that re-creates it.
 
 use super::quorumless::{self, LEDGERS_AT_A_TIME};
-use super::wire::{Enquiry, TakeoverStatus};
+use super::wire::{Enquiry, Stretch, TakeoverStatus};
 use super::{Context, Oversight, registered};
 use crate::replica::ReplicaHandle;
 use futures_util::future::join_all;
@@ -20,10 +20,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::roster::Roster;
 use waybill_ledger::state_machine::Visibility;
-use waybill_links::Service;
+use waybill_links::{CallError, Service};
 use waybill_types::calendar::utc;
 use waybill_types::takeover::GAP;
-use waybill_types::{Height, LedgerId, Member, Membership, NetworkChange, NodeId, OrgId, Signature, Takeover};
+use waybill_types::{
+    Checkpoint, Height, LedgerId, Member, Membership, NetworkChange, NodeId, OrgId, Signature, Takeover,
+};
 
 /// The total time that planning a takeover, or carrying it out, may take. Blocks that were fetched before a timeout
 /// help the next attempt.
@@ -80,6 +82,9 @@ pub enum Obstacle {
          topic and create it again"
     )]
     BehindNetwork(Height, Height),
+    /// This node is a member's, and the core has not told it how far the global ledger has the partition.
+    #[error("no node of the core answers, and the core would refuse a second history: try again when one does")]
+    CoreAway,
     /// The takeover is not signed by our root, or is for another node or epoch.
     #[error("the step is not signed by this organisation's root, or is not the next of this partition")]
     NotSigned,
@@ -155,6 +160,7 @@ impl Oversight {
             let shared = global.shared_height(replica.ledger);
             sources.extend(context.responding().into_iter().map(|node| (shared, node)));
         }
+        sources.extend(later_in_core(context, replica, lost).await?);
         let witnessed = self.witnessed(replica.ledger).await;
         sources.extend(witnessed.iter().filter_map(|(node, height)| Some(((*height)?, *node))));
         // Try these last: their heights are unverified, and each false one uses up part of the deadline.
@@ -164,6 +170,11 @@ impl Oversight {
         }
 
         let certified = certified(replica);
+        // This comes before the advice to use `--without`, which cannot give up what the global ledger has.
+        let in_core = later_in_core(context, replica, lost).await?.into_iter().map(|(height, _)| height);
+        if let Some(known) = in_core.max().filter(|known| *known > certified) {
+            return Err(Obstacle::BehindNetwork(known, certified));
+        }
         let mut left_out = BTreeSet::new();
         for (node, height) in copies.into_iter().chain(witnessed) {
             let Some(Member { org, .. }) = roster.member(node) else { continue };
@@ -288,6 +299,36 @@ async fn former_copies(context: &Context, replica: &ReplicaHandle, lost: &Member
         });
     }
     join_all(calls).await.into_iter().flatten().collect()
+}
+
+/// At a member, returns the nodes of the core that prove a block after our last certified one, each with its height.
+///
+/// The global ledger never gives up a block, so it would refuse all that follows a takeover without it. A node of the
+/// core sees that in its own copy, but a member must ask.
+async fn later_in_core(
+    context: &Context,
+    replica: &ReplicaHandle,
+    lost: &Membership,
+) -> Result<Vec<(Height, NodeId)>, Obstacle> {
+    if !context.network.is_member() || registered(&context.network.system(), replica.ledger).is_none() {
+        return Ok(Vec::new());
+    }
+    let roster = context.network.roster();
+    let mut nodes = context.responding();
+    nodes.retain(|node| roster.owner(*node).is_some_and(|org| roster.is_core(org)));
+    let next = certified(replica) + 1;
+    let asked = (replica.ledger, next);
+    let answers = join_all(nodes.iter().map(|node| context.call::<Stretch>(*node, Service::Headers, &asked))).await;
+    // A node that has no such block refuses the call.
+    if !answers.iter().any(|answer| matches!(answer, Ok(_) | Err(CallError::Refused))) {
+        return Err(Obstacle::CoreAway);
+    }
+    let proved = |Stretch { certificate, .. }| {
+        let Checkpoint { ledger, epoch, height, .. } = certificate.checkpoint;
+        let is_later = ledger == replica.ledger && epoch >= lost.epoch && height >= next;
+        (is_later && context.signers_of(&certificate).is_some()).then_some(height)
+    };
+    Ok(nodes.into_iter().zip(answers).filter_map(|(node, answer)| Some((proved(answer.ok()?)?, node))).collect())
 }
 
 /// Fetches blocks from a node up to a height, for as long as the node keeps delivering them.
