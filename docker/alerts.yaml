@@ -86,7 +86,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not ready: see /readyz"
       - alert: WaybillNeedsOperator
-        expr: waybill_problem{kind=~"stalled|time-doubted|ledger-time|blocks-lost|needs-takeover|left-out|removed"} == 1
+        expr: waybill_problem{kind=~"stalled|time-doubted|ledger-time|blocks-lost|needs-takeover|left-out|two-successors|removed"} == 1
         for: 10m
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.kind }}: see /readyz"

@@ -160,6 +160,12 @@ impl Node {
         self.0.network.adopt_roster(roster);
     }
 
+    /// Goes by the system ledger's roster again, even if the adopted one counts more changes, as it does if it has
+    /// those of a branch. This does nothing while the ledger lacks a change of our own organisation.
+    pub fn forget_adopted_roster(&self) {
+        self.0.network.forget_adopted_roster();
+    }
+
     /// The replica of a ledger on this node.
     pub fn replica(&self, ledger: LedgerId) -> Option<ReplicaHandle> {
         self.0.replicas.get(ledger)

@@ -99,6 +99,7 @@ checks! {
     ForgedSignature, "forged-signature", "Certified blocks name a key, or contain a signature, that is not its organisation's.";
     Fork, "fork", "Two histories of one partition were signed.";
     LongerHistory, "longer-history", "A partition was taken over without some blocks that its lost replicas had certified.";
+    TwoSuccessors, "two-successors", "Two successors continue the system ledger separately, until their root runs `waybill network choose`.";
     Unordered, "unordered", "A partition's owner is reachable, but does not sequence our ledger entries.";
     TxnContradicted, "txn-contradicted", "A transaction was committed after a partition had aborted it.";
     ReplicaHalted, "replica-halted", "A replica has stopped, and does not go on by itself.";

@@ -59,6 +59,7 @@
 //! | [`backup_ends`] | where partitions ended in a restored backup, which is where groups without offsets start |
 //! | [`branch_points`] | where ledgers have gone on with another history, and which of our cursors have gone back there |
 //! | [`branches`] | blocks that a takeover has left out: keeping them, and following the takeover |
+//! | [`rivals`] | two successors of one node: reporting them, and following their root's choice |
 //! | [`siblings`] | which of the organisation's other nodes take copies |
 //! | `newcomers` | how many of them count for the majority of copies |
 //! | [`health`] | whether the node is ready, its peers and their clocks, which replicas are in sync |
@@ -113,6 +114,7 @@ pub mod received;
 pub mod reconcile;
 pub mod registry;
 mod retry;
+pub mod rivals;
 pub mod siblings;
 pub mod unarchived;
 pub mod wanted;

@@ -24,6 +24,7 @@
 //! | `recover` | finding out what a node needs, and doing it with the other modules |
 //! | `directory` | the successor's configuration and keys |
 //! | `rejoin` | how a successor, which no node knows yet, gets into the network |
+//! | `rivals` | how two successors of one node, and their partners, find out about each other |
 //! | `payloads` | importing the successor's payloads, and finding which are lost |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
@@ -41,6 +42,7 @@ mod rejoin;
 mod report;
 mod request;
 mod restore;
+mod rivals;
 mod running;
 mod source;
 

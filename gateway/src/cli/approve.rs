@@ -227,7 +227,7 @@ pub(super) struct NetworkChangeContext {
     pub address: Target,
     pub org: OrgId,
     node: NodeId,
-    agreement: Agreement,
+    pub agreement: Agreement,
     pub runtime: Runtime,
 }
 

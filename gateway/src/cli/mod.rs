@@ -25,6 +25,7 @@ mod approve;
 mod audit;
 mod backup;
 mod card;
+mod choose;
 mod client;
 mod commands;
 mod config;

@@ -339,6 +339,19 @@ impl Network {
             }
             *told = Arc::new(roster);
         }
+        self.follow_told();
+    }
+
+    /// See [`Node::forget_adopted_roster`](crate::node::Node::forget_adopted_roster).
+    pub(crate) fn forget_adopted_roster(&self) {
+        let ledgered = self.system().roster().clone();
+        if ledgered.part(self.org()) == self.roster().part(self.org()) {
+            *self.told.lock() = ledgered;
+            self.follow_told();
+        }
+    }
+
+    fn follow_told(&self) {
         let told = self.told.lock().clone();
         self.global.stand_for(self.org().clone(), self.me(), told);
         self.follow_partners();

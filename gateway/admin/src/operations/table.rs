@@ -27,7 +27,7 @@
 //! - [`files::Rewrite`] and [`files::RewriteVersion`] end in the same code, but the command line finds the file by its
 //!   name and the web page by its offset alone.
 
-use super::network::{hiding, member_limits, proposals, rules, takeovers, unpulled};
+use super::network::{hiding, member_limits, proposals, rivals, rules, takeovers, unpulled};
 use super::{
     access, acls, alerts, audit, backups, cards, contracts, declaration, delivery, detector, erasures, events, feeds,
     files, groups, health, holds, invitations, keys, losses, metrics, network, partners, passwords, quarantine,
@@ -172,6 +172,7 @@ table! {
     backups::Confirming => post("/v1/restored", SuperUser("confirm a restore")), command;
     recovery::Recovering => post("/v1/recovery", SuperUser("recover a node")), command;
     takeovers::PlanFounding => get("/v1/founding", TAKE_OVER), json(takeovers::plan_founding);
+    rivals::ListRivals => get("/v1/rivals", TAKE_OVER), json(rivals::list);
     takeovers::PlanTakeovers => get("/v1/takeovers", TAKE_OVER), json(takeovers::plan);
     takeovers::TakeOver => post("/v1/takeovers", TAKE_OVER).signed_by_root(), json(takeovers::apply);
     takeovers::TakeOverPartition => part_of::<takeovers::TakeOver>();

@@ -44,6 +44,7 @@ use waybill_node::ledgers::Ledgers;
 use waybill_node::names::Naming;
 use waybill_node::payloads::{Embedded, Payloads, Separate};
 use waybill_node::reconcile::{self, Reconciler};
+use waybill_node::rivals::Rivals;
 use waybill_node::siblings::CopyRule;
 use waybill_node::{data_dir, introduction};
 use waybill_observe::alerts::Alerts;
@@ -176,6 +177,8 @@ pub struct Broker {
     pub last_seen: Arc<LastSeen>,
     /// Follows takeovers that have left out blocks of this node.
     pub branches: Arc<Follower>,
+    /// The other successors that continue the system ledger, after a second restore from one backup.
+    pub rivals: Arc<Rivals>,
     /// What the node must catch up on, if it was restored from a backup.
     pub restore_catch_up: RestoreCatchUp,
     /// The memory for requests with many elements, while they are answered.
@@ -359,6 +362,7 @@ impl Broker {
                 restore_catch_up.clone(),
                 &tasks,
             ),
+            rivals: Rivals::start(ledgers.clone(), &dir, health.notices.clone(), &tasks),
             restore_catch_up,
             health,
             connector: embedded.clone(),

@@ -97,6 +97,8 @@ pub enum Kind {
     LeftOut,
     /// A takeover has left out changes of its organisation, and the system ledger does not have them again yet.
     Unpublished,
+    /// Two successors continue the system ledger separately, and their root has not chosen one.
+    TwoSuccessors,
     /// One of its certificates expires soon.
     CertificateExpires,
 }
@@ -388,6 +390,17 @@ impl Problem {
             "been taken over without blocks that this node has, so this node cannot follow",
             branches,
         )
+    }
+
+    /// `ours` and `others` name the nodes of the successor that this node is or follows, and those of its rivals.
+    pub(crate) fn two_successors(org: &OrgId, is_own: bool, ours: &str, others: &str) -> Self {
+        let command = "`waybill network choose NODE --yes` at the node that is to stay";
+        let remedy = match is_own {
+            true => format!("Each partner stays with the one that it has followed first. Run {command}"),
+            false => format!("This node stays with {ours}. Ask {org} to run {command}"),
+        };
+        let text = format!("{org} has more than one successor: {ours} and {others} go on separately. {remedy}");
+        Self::new(Kind::TwoSuccessors, text)
     }
 
     /// `what` follows "has" or "have".

@@ -103,6 +103,7 @@ pub(super) async fn examine(
         keeper_of_forgotten_blocks: copy.keeper_of_forgotten_blocks().await,
         backup_shows_reset: statement.is_some_and(|statement| copy.node.history().is_of_another_instance(statement)),
         is_beyond_backup: backup.map_or(Ok(false), |backup| copy.is_beyond(&backup.index, data))?,
+        has_rival: waybill_node::rivals::is_contested_in(data),
         completed_by_backup: completed.into_iter().map(|ledger| copy.named(ledger)).collect(),
         incomplete: copy.lost_blocks().await?,
         interrupted: copy.interrupted.take(),

@@ -204,6 +204,8 @@ pub(super) struct Examined {
     pub backup_shows_reset: bool,
     /// Whether the disk is known to have a later state of the organisation than the backup.
     pub is_beyond_backup: bool,
+    /// Whether the node has noted a second successor of the system ledger, and no choice of its root.
+    pub has_rival: bool,
     /// The ledgers that have lost blocks, all of which the backup has.
     pub completed_by_backup: Vec<Ledger>,
     /// The other ledgers that the node sequences alone, and that have lost blocks.

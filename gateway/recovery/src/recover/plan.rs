@@ -46,6 +46,7 @@ pub(super) enum Finding {
     Reset(Witness),
     JournalDamaged(String),
     Silent(Vec<Peer>),
+    TwoSuccessors,
     BlocksMissing(Ledger, RangeInclusive<Height>),
     BlocksAtPartner(Ledger),
     BlocksInBackup(Ledger),

@@ -88,6 +88,9 @@ impl Finding {
                 count(*batches, "batch"),
                 agreeing(*batches, "is", "are")
             ),
+            Finding::TwoSuccessors => "The system ledger has more than one successor. Their root ends that with \
+                                       `waybill network choose NODE --yes`, at the running node that is to stay."
+                .into(),
             Finding::SiblingsSilent => "If all our other nodes are lost for good, add --dismiss-all.".into(),
             Finding::Quorumless(ledgers) => format!(
                 "{} {}.",

@@ -20,6 +20,7 @@ use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_node::joining::{Invitations, Issued};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry;
+use waybill_node::rivals::Rivals;
 use waybill_storage::hint::Hint;
 use waybill_tasks::{BoxFuture, Tasks, blocking};
 use waybill_transport::Port;
@@ -39,6 +40,7 @@ const FIRST_ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 struct RejoinServer {
     ledgers: Ledgers,
     invitations: Arc<Invitations>,
+    rivals: Arc<Rivals>,
     identity: Arc<Identity>,
     is_successor: bool,
     removal: Removal,
@@ -55,12 +57,14 @@ pub async fn serve_successors(broker: &Broker, identity: Arc<Identity>, removal:
     let server = Arc::new(RejoinServer {
         ledgers: broker.ledgers.clone(),
         invitations: broker.invitations.clone(),
+        rivals: broker.rivals.clone(),
         identity,
         is_successor: broker.restore_catch_up.predecessor().is_some(),
         removal,
         adopted: Mutex::default(),
     });
     protocol::serve(server.clone(), port, tasks);
+    crate::rivals::start(broker.rivals.clone(), port, tasks);
     let _ = tokio::time::timeout(FIRST_ANSWERS_WITHIN, server.ask_whether_replaced(port)).await;
     tasks.restarting("successors", (server.clone(), port.clone()), |(server, port)| server.run(port));
     tasks.restarting("dismissal", (server, port.clone()), |(server, port)| async move {
@@ -222,7 +226,7 @@ impl Side for RejoinServer {
                     system: Arc::unwrap_or_clone(node.system_replicas()),
                     extract: None,
                     responding: Vec::new(),
-                    statement: node.history().statement().await.ok(),
+                    statement: node.history().fresh_statement().await.ok(),
                 });
             }
             let responding =
@@ -239,8 +243,9 @@ impl Side for RejoinServer {
             let ours = self.ledgers.system();
             let global = node.global().clone();
             let rules = ours.rules();
-            let heard =
-                blocking(move || global.network_changes().map(|recorded| unrecorded(&view.changes, &recorded, rules)));
+            let told = self.rivals.without_rivals(view.changes).await;
+            let told = told.map_err(|error| format!("the system ledger cannot be read: {error}"))?;
+            let heard = blocking(move || global.network_changes().map(|recorded| unrecorded(&told, &recorded, rules)));
             let heard = heard.await.map_err(|error| format!("the system ledger cannot be read: {error}"))?;
             let (mut changes, roster) = following(ours.roster(), heard);
             if let Some(statement) = &view.statement {

@@ -121,11 +121,18 @@ fn merge(file: &Path, current: &Agreement) -> Result<(), String> {
     if same.count() == current.changes().len() {
         return Ok(());
     }
+    let mut overtaken = Vec::new();
     for change in found.catch_up(current.changes()).map_err(|error| error.to_string())? {
         if !current.changes().iter().any(|known| is_same_change(known, &change)) {
             let org = change.part.org.id;
             tracing::warn!(file = %file.display(), %org, "another change came before the one in the file: propose it again");
+            overtaken.push(org);
         }
+    }
+    // An organisation's later changes build on its overtaken one. Their numbers may still be free, and they would then
+    // bring back the nodes of a successor that the root has dismissed.
+    if found.changes()[current.changes().len()..].iter().any(|change| overtaken.contains(&change.part.org.id)) {
+        found = current.clone();
     }
     found.save(file).map_err(|error| error.to_string())
 }

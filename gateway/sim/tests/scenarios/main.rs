@@ -44,6 +44,7 @@ mod renewals;
 mod replacing;
 mod restores;
 mod rewrites;
+mod rivals;
 mod sealing;
 mod seeds;
 mod shares;

@@ -1,7 +1,7 @@
 //! Defines and dispatches the subcommands of `waybill network`.
 
 use super::HideArguments;
-use crate::cli::{CliError, DirArgument, NodeArguments, Output, member_limits, recreate, take_over};
+use crate::cli::{CliError, DirArgument, NodeArguments, Output, choose, member_limits, recreate, take_over};
 use std::path::PathBuf;
 use waybill_types::Rules;
 use waybill_types::network::Role;
@@ -79,6 +79,8 @@ pub(in crate::cli) enum NetworkCommand {
     HideMembers(HideArguments),
     /// Continue the partitions that lost nodes of this organisation sequenced. Dismiss those nodes first.
     TakeOver(take_over::Arguments),
+    /// Say which successor stays, after two restores from one backup.
+    Choose(choose::Arguments),
     /// Re-create the system ledger on one node of the core, after its quorum is permanently lost.
     #[command(alias = "found-anew")]
     Recreate(recreate::Arguments),
@@ -134,6 +136,7 @@ pub(in crate::cli) fn run(command: NetworkCommand, out: &Output) -> Result<(), C
         NetworkCommand::Rules(arguments) => super::rules(&arguments, out),
         NetworkCommand::Limit(arguments) => member_limits::run(arguments, out),
         NetworkCommand::HideMembers(arguments) => super::hide_members(&arguments, out),
+        NetworkCommand::Choose(arguments) => choose::run(&arguments, out),
         NetworkCommand::TakeOver(arguments) => take_over::run(&arguments, out),
         NetworkCommand::Recreate(arguments) => recreate::run(&arguments, out),
     }

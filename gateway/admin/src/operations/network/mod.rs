@@ -5,6 +5,7 @@
 pub mod hiding;
 pub mod member_limits;
 pub mod proposals;
+pub mod rivals;
 pub mod rules;
 pub mod takeovers;
 pub mod unpulled;

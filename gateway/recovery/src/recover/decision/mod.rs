@@ -176,6 +176,7 @@ fn for_stopped_node(facts: &Facts, plan: &mut Plan) -> Result<(), Halt> {
     if !silent.is_empty() {
         plan.found.push(Finding::Silent(silent));
     }
+    plan.found.extend(examined.has_rival.then_some(Finding::TwoSuccessors));
     let has_lost_votes = witness.is_some() || examined.journal_damage.is_some();
     let mut has_lost_blocks = false;
     for lost in &examined.incomplete {
