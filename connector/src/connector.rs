@@ -16,6 +16,7 @@ use crate::evidence::{BATCHES_PER_RECEIVE_MAX, Evidence, Reporter, Signer};
 use crate::in_place::Recipe;
 use crate::inbox::{self, Inbox};
 use crate::intake::Intake;
+use crate::leftovers::Leftovers;
 use crate::model::{
     Acks, BatchRef, DeliverError, KeepError, Keeping, Labelled, NetworkContext, NodeLedgers, Originals, Permissions,
     Removal, Verified,
@@ -54,6 +55,7 @@ pub struct Connector {
     rewrites: Rewrites,
     receipts: Receipts,
     progress: Progress,
+    leftovers: Option<Leftovers>,
     tally: Arc<Tally>,
     port: Port,
     reporting: Tasks,
@@ -78,6 +80,7 @@ impl Connector {
     /// A connector on stores of any kind. Needs a tokio runtime.
     pub fn new(stores: Stores, context: NetworkContext, ledgers: Arc<dyn NodeLedgers>, options: Options) -> Arc<Self> {
         let node = context.identity.node;
+        let leftovers = Leftovers::new(&context.identity.org, &stores.outbox, &stores.inbox);
         let outbox = Outbox::new(node, stores.outbox, options.cache_bytes_limit, options.batch_bytes_limit);
         let outbox = outbox.reporting_to(ledgers.findings());
         let tally = Arc::new(Tally::new(stores.inbox.clone(), ledgers.clone(), stores.progress.stored.clone()));
@@ -129,6 +132,7 @@ impl Connector {
             intake,
             receipts: Receipts::new(delivery.clone(), stores.requests),
             progress: stores.progress,
+            leftovers,
             tally,
             delivery,
             port,
@@ -222,6 +226,11 @@ impl Connector {
     /// Returns the notes on disk that record how far background work has got on each ledger.
     pub fn progress(&self) -> &Progress {
         &self.progress
+    }
+
+    /// Returns what dismissed nodes may have left in this connector's bucket or database, if it has one.
+    pub fn leftovers(&self) -> Option<Leftovers> {
+        self.leftovers.clone()
     }
 
     /// Whether this connector is the batch's holder: our organisation sent the batch, and this connector either stored

@@ -15,6 +15,7 @@
 //! | park, claim | to hold a proposal open after a handover; to take it when the gateway asks for sequencing |
 //! | permit | our own node's proof that a reader may have a batch |
 //! | holder | the node that stored a payload first, or that has taken over that node's payloads |
+//! | part, adopt | one node's rows in a database or objects in a bucket; to move a dismissed node's into our own |
 //! | recipe | the record from which a batch *in place* is rebuilt out of its original file, instead of being stored |
 //! | flight | one fetch of a batch, which concurrent requests share |
 //! | open pull | a pull that stays open for coming batches, so that a payload arrives together with its block |
@@ -53,6 +54,7 @@
 //! | `wire` | the protocol between connectors |
 //! | `verified_store` | verified reads of a store, and the payloads that are in memory |
 //! | [`outbox`], [`inbox`] | sent and received payloads |
+//! | `leftovers` | adopting the payloads that dismissed nodes have left in a bucket or a database |
 //! | `tally` | how many bytes are stored for each partner, and whether its budget allows more |
 //! | `storage` | the outbox, the inbox and the data keys behind one interface |
 //! | `possession` | the proof that a payload is stored, which is required to sign for it |
@@ -95,6 +97,7 @@ pub mod fuzzing;
 mod in_place;
 pub mod inbox;
 mod intake;
+mod leftovers;
 #[cfg(feature = "misbehave")]
 #[doc(hidden)]
 pub mod misbehave;
@@ -116,6 +119,7 @@ mod wire;
 
 pub use connector::{Connector, NewPayloads, Replacement, Stores};
 pub use deliver::{Lack, OwnCopy, STORE_EVERY};
+pub use leftovers::Leftovers;
 pub use model::{
     Acks, BatchCopy, DeliverError, Extent, Fate, InPlace, KeepError, Keeping, Mismatch, NetworkContext, NodeLedgers,
     Ordered, Originals, Payload, Permissions, Refusal, Removal, Submitted, Verified,

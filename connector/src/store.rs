@@ -9,6 +9,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use std::ops::Add;
 use waybill_types::{Commitment, Salt};
 
+mod adoption;
 pub mod choice;
 pub mod disk;
 pub mod memory;
@@ -22,6 +23,7 @@ pub mod simulation;
 mod suite;
 
 pub use crate::model::{Label, Labelled, Origin, StoreError};
+pub use adoption::{Adopted, Adopter, Heir};
 pub use progress::{Notes, Progress};
 
 /// A boxed future, for asynchronous methods of trait objects.
@@ -194,6 +196,11 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// payloads that were removed earlier, or stored twice. More expensive. It does not [settle](Self::settle).
     fn destroy(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
         self.remove(commitments)
+    }
+
+    /// Returns this store as one that can adopt other nodes' payloads, if it is in a bucket or a database.
+    fn adopter(&self) -> Option<&dyn Adopter> {
+        None
     }
 
     /// Total size of the stored payloads.

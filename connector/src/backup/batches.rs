@@ -2,6 +2,7 @@
 
 use crate::deliver::Delivery;
 use crate::inbox;
+use crate::leftovers::Leftovers;
 use crate::model::{BatchRef, Label, Origin, OutboxError, StoreError};
 use crate::sealing::cipher::DataKey;
 use crate::sealing::{Secret, Slot, cipher};
@@ -91,6 +92,11 @@ impl Importer {
     ) -> Result<Self, String> {
         let secret = Secret::load(identity.dir().ok_or("the node has no key directory")?)?;
         Ok(Importer { org: identity.org.clone(), outbox, inbox, keys, secret })
+    }
+
+    /// See [`Connector::leftovers`](crate::Connector::leftovers).
+    pub fn leftovers(&self) -> Option<Leftovers> {
+        Leftovers::new(&self.org, &self.outbox, &self.inbox)
     }
 
     /// Stores a batch of `sender`, and resolves when it is durable. Its data key is stored encrypted under this node's

@@ -47,6 +47,8 @@ pub struct Progress {
     /// The offset before which partners' batches were dropped at an operator's request, although we may have signed for
     /// them.
     pub declined: Notes,
+    /// The last round of adoption after which the cursors were [reset](Self::start_again).
+    adopted: Notes,
     /// The batches that were served but not yet reported to the ledger.
     pub(crate) served: Notes,
     /// Our signatures for partners' batches that are not on their ledgers yet, in numbered rows.
@@ -105,6 +107,18 @@ impl Progress {
         Self::trees(&sled::Config::new().temporary(true).open()?)
     }
 
+    /// Resets the cursors behind which a ledger's payloads count as removed, unless that was done for this round of
+    /// adoption already. Adopted payloads may lie behind those cursors. Returns whether it has reset them.
+    pub fn start_again(&self, ledger: LedgerId, round: u64) -> Result<bool, StoreError> {
+        if self.adopted.read(ledger)? == Some(round) {
+            return Ok(false);
+        }
+        for notes in [&self.removed, &self.dropped, &self.replaced, &self.decided] {
+            notes.remove(ledger)?;
+        }
+        self.adopted.write(ledger, &round).map(|()| true)
+    }
+
     fn trees(notes: &sled::Db) -> Result<Self, sled::Error> {
         Self::of(|name| Ok(Arc::new(notes.open_tree(name)?)))
     }
@@ -125,6 +139,7 @@ impl Progress {
             decided: open("decided")?,
             stored: open("stored")?,
             declined: open("declined")?,
+            adopted: open("adopted")?,
             served: open("served")?,
             owed: open("owed")?,
         })

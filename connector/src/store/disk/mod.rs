@@ -34,7 +34,7 @@ use elsewhere::RemoteSegments;
 use index::Key;
 pub(super) use index::Place;
 use parking_lot::Mutex;
-pub(super) use reclaim::{LABELS, Medium};
+pub(super) use reclaim::{LABELS, Medium, REMOVALS, removals_in};
 use room::Reserve;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -18,7 +18,7 @@ use waybill_storage::journal::{AppendError, Journal, Listed, Plug, Position, Rea
 use waybill_types::Commitment;
 
 /// The stream id of removal records. Finding a commitment with this prefix is infeasible.
-pub(super) const REMOVALS: StreamId = StreamId(*b"waybill:removals");
+pub(in crate::store) const REMOVALS: StreamId = StreamId(*b"waybill:removals");
 /// The stream id of labels.
 pub(in crate::store) const LABELS: StreamId = StreamId(*b"waybill:labelled");
 
@@ -470,7 +470,7 @@ fn encode_removals(removed: impl Iterator<Item = (Key, Position)>) -> Bytes {
 }
 
 /// The payloads listed in a removal record, and their positions.
-pub(super) fn removals_in(note: &Bytes) -> impl Iterator<Item = (Key, Position)> + '_ {
+pub(in crate::store) fn removals_in(note: &Bytes) -> impl Iterator<Item = (Key, Position)> + '_ {
     note.chunks_exact(REMOVAL_BYTES).filter_map(|removal| {
         let (key, position) = removal.split_at(16);
         Some((Key::from_bytes(key)?, Position::from_bytes(position.try_into().ok()?)))

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `outbox/000000000000002a.segment` | a full [segment](super::format), by its number |
 //! | `outbox/recent/JOURNAL-NUMBER` | [copies](super::recent) of payloads whose segments are not full yet |
+//! | `outbox/adopted` | in a dismissed node's part, the objects that are [adopted](super::adoption) and may be deleted |
 
 use super::ObjectOptions;
 use super::blocks::{BLOCK_BYTES, Blocks};
@@ -24,7 +25,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
+use waybill_storage::files;
 use waybill_storage::journal::{Image, Listed, payload_in};
+use waybill_types::{Codec, codec_struct};
 
 /// Timeout for one write, including retries. A 32 MiB segment needs 2.3 Mbit/s to meet it.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -37,11 +40,18 @@ const FIRST_LISTING_BYTES: u64 = 256 << 10;
 const FAILURE_REMEMBERED: Duration = Duration::from_secs(60);
 
 const RECENT: &str = "recent";
+const ADOPTED: &str = "adopted";
+/// The read cache for another node's part, whose objects are read once and in order.
+const OTHER_CACHE_BYTES: usize = 2 << 20;
 
 /// One store's part of a bucket.
 #[derive(Debug)]
 pub(super) struct Bucket {
     objects: Arc<dyn ObjectStore>,
+    /// The prefix of all nodes' parts.
+    prefix: Path,
+    pub node: u32,
+    name: String,
     dir: Path,
     blocks: Blocks,
     /// For callers on blocking threads.
@@ -80,27 +90,51 @@ pub(super) struct Contents {
     /// Names of recent copies.
     pub recent: Vec<String>,
 }
+codec_struct!(Contents { segments, recent });
+
+impl Contents {
+    pub fn is_empty(&self) -> bool {
+        self.segments.is_empty() && self.recent.is_empty()
+    }
+}
 
 impl Bucket {
     /// The part of the bucket for a node's store `name`. Makes no requests. Needs a tokio runtime.
     pub fn new(name: &str, node: u32, options: &ObjectOptions) -> Result<Self, String> {
         let (objects, prefix) = options.address.connect()?;
-        let dir = prefix.join(format!("node-{node}")).join(name);
-        let failures = counter!("waybill_connector_store_failures_total", "store" => name.to_owned());
-        Ok(Bucket {
+        Ok(Self::on(objects, prefix, name, node, options.cache_bytes_limit, options.late_write_limit))
+    }
+
+    /// The part of the bucket for another node's store of the same name.
+    pub fn of_node(&self, node: u32) -> Self {
+        Self::on(self.objects.clone(), self.prefix.clone(), &self.name, node, OTHER_CACHE_BYTES, self.late_write_limit)
+    }
+
+    fn on(
+        objects: Arc<dyn ObjectStore>,
+        prefix: Path,
+        name: &str,
+        node: u32,
+        cache_bytes_limit: usize,
+        late_write_limit: Duration,
+    ) -> Self {
+        Bucket {
             objects,
-            dir,
-            blocks: Blocks::new(options.cache_bytes_limit),
+            dir: prefix.clone().join(format!("node-{node}")).join(name),
+            prefix,
+            node,
+            name: name.to_owned(),
+            blocks: Blocks::new(cache_bytes_limit),
             runtime: Handle::current(),
-            failures,
-            late_write_limit: options.late_write_limit,
+            failures: counter!("waybill_connector_store_failures_total", "store" => name.to_owned()),
+            late_write_limit,
             uploads: Mutex::default(),
             failed_write: Mutex::default(),
             recent: OnceLock::new(),
-        })
+        }
     }
 
-    fn segment(&self, number: u64) -> Path {
+    pub fn segment(&self, number: u64) -> Path {
         self.dir.clone().join(format!("{number:016x}.segment"))
     }
 
@@ -171,6 +205,11 @@ impl Bucket {
             return Err(error);
         }
         self.ask(READ_TIMEOUT, self.objects.head(&self.segment(0))).await.map(drop)
+    }
+
+    /// Fails if the last write has failed, and that was after this time.
+    pub fn check_writes_since(&self, time: Instant) -> Result<(), StoreError> {
+        self.failed_write.lock().clone().filter(|(at, _)| *at >= time).map_or(Ok(()), |(_, error)| Err(error))
     }
 
     /// From now on the segment is being uploaded, and cannot be [deleted](Elsewhere::delete).
@@ -260,6 +299,11 @@ impl Bucket {
         Ok(Some(bytes.freeze()))
     }
 
+    /// Reads a range of a segment's object in one request, however long it is. Returns `None` if the object is gone.
+    pub async fn download(&self, segment: u64, range: Range<u64>) -> Result<Option<Bytes>, StoreError> {
+        self.ask(WRITE_TIMEOUT, self.objects.get_range(&self.segment(segment), range)).await
+    }
+
     /// Whether the bucket confirms that a segment's object does not exist.
     pub async fn is_gone(&self, segment: u64) -> Result<bool, StoreError> {
         Ok(!self.list().await?.segments.contains_key(&segment))
@@ -291,7 +335,24 @@ impl Bucket {
         self.ask(READ_TIMEOUT, self.objects.delete(&self.recent(name))).await.map(drop)
     }
 
-    async fn listed(&self, segment: u64, object_bytes: u64) -> Result<Vec<Listed>, StoreError> {
+    pub async fn write_adopted(&self, adopted: &Contents) -> Result<(), StoreError> {
+        self.put(WRITE_TIMEOUT, &self.dir.clone().join(ADOPTED), files::with_checksum(&adopted.to_bytes()).into()).await
+    }
+
+    /// Reads the list of adopted objects, if there is one. A damaged list names nothing, so they are adopted again.
+    pub async fn read_adopted(&self) -> Result<Option<Contents>, StoreError> {
+        let path = self.dir.clone().join(ADOPTED);
+        let list = self.ask(WRITE_TIMEOUT, async { self.objects.get(&path).await?.bytes().await }).await?;
+        let decode = |list: &Bytes| Contents::from_bytes(&list.slice_ref(files::checked(list)?)).ok();
+        Ok(list.map(|list| decode(&list).unwrap_or_default()))
+    }
+
+    pub async fn delete_adopted(&self) -> Result<(), StoreError> {
+        self.ask(READ_TIMEOUT, self.objects.delete(&self.dir.clone().join(ADOPTED))).await.map(drop)
+    }
+
+    /// The records of a segment's object. An object that is gone counts as damaged.
+    pub async fn listed(&self, segment: u64, object_bytes: u64) -> Result<Vec<Listed>, StoreError> {
         let path = self.segment(segment);
         let damaged = || StoreError::Corrupt(format!("{path} has no listing of its records"));
         let last = |bytes: u64| {

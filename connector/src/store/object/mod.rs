@@ -30,10 +30,12 @@
 //! | `format` | the layout of an object |
 //! | `blocks` | the read cache |
 //! | `inherited` | the payloads of a disk that was reset |
+//! | `adoption` | the payloads that a dismissed node has left in the bucket |
 //! | `moving` | the task that moves segments |
 //! | `recent` | copies of payloads whose segments are not full yet |
 
 mod address;
+mod adoption;
 mod blocks;
 mod bucket;
 mod format;
@@ -47,7 +49,8 @@ pub use address::{BucketAddress, BucketClient};
 use super::disk::elsewhere::RemoteSegments;
 use super::disk::{DiskOptions, DiskStore, Located, Medium, OpenError, Place, TRAILER_BYTES, split};
 use super::{
-    Census, Kept, Labelled, Pending, Presence, Reading, Record, Removed, Store, StoreError, closed, unavailable,
+    Adopter, Census, Kept, Labelled, Pending, Presence, Reading, Record, Removed, Store, StoreError, closed,
+    unavailable,
 };
 use crate::model::Writes;
 use bucket::Bucket;
@@ -397,6 +400,10 @@ impl Store for ObjectStore {
     fn room_for_copies(&self, _stored_bytes: u64) -> u64 {
         // Ignore the partner's stored bytes, because nearly all of them are in the bucket and not on the disk.
         self.moving.disk.room_for_copies(0)
+    }
+
+    fn adopter(&self) -> Option<&dyn Adopter> {
+        Some(self)
     }
 
     fn used_bytes(&self) -> u64 {

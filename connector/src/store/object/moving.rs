@@ -8,7 +8,7 @@
 //! index does not record as moved. When a segment is reclaimed on the disk, its object is deleted too, in case an
 //! upload has left one.
 
-use super::bucket::{Bucket, Contents};
+use super::bucket::{Bucket, Contents, WRITE_TIMEOUT};
 use super::recent::{self, Recent};
 use crate::store::disk::{DiskStore, Medium};
 use crate::store::{Presence, Record, Store, StoreError, unavailable};
@@ -99,12 +99,18 @@ impl SegmentMover {
             Some(recent) => Some(recent.copy(record.clone()).await?),
             None => None,
         };
-        let segment = self.disk.append(record).await?.segment;
+        let segment = self.keep_on_disk(record).await?;
         copy.inspect(|copy| copy.went_to(segment));
+        Ok(())
+    }
+
+    /// Stores a payload without a recent copy, and returns its segment.
+    pub async fn keep_on_disk(&self, record: Record) -> Result<u64, StoreError> {
+        let segment = self.disk.append(record).await?.segment;
         if self.newest.fetch_max(segment, Ordering::AcqRel) < segment {
             self.measure();
         }
-        Ok(())
+        Ok(segment)
     }
 
     /// Checks, once, that the bucket has no segment that the index lacks, and takes over the bucket's recent copies. A
@@ -158,14 +164,40 @@ impl SegmentMover {
 
     /// Stores any of these payloads that are missing here, and returns how many it has stored.
     pub async fn keep_missing(&self, records: Vec<Record>) -> Result<u64, StoreError> {
+        let keeping = Vec::from_iter(self.missing(records).await?.into_iter().map(|record| self.keep(record)));
+        Ok(try_join_all(keeping).await?.len() as u64)
+    }
+
+    /// Returns those of the payloads that are missing here, or that are here without their labels.
+    pub async fn missing(&self, records: Vec<Record>) -> Result<Vec<Record>, StoreError> {
         let found = self.disk.find(records.iter().map(|record| record.commitment).collect()).await?;
-        let mut keeping = Vec::new();
+        let mut missing = Vec::new();
         for (record, found) in records.into_iter().zip(found) {
             // A stored payload can lack its label, if the label was the last record of a segment that was reclaimed.
             let lacks_label = found == Presence::Unlabelled && record.label.is_some();
-            keeping.extend((found == Presence::Absent || lacks_label).then(|| self.keep(record)));
+            missing.extend((found == Presence::Absent || lacks_label).then_some(record));
         }
-        Ok(try_join_all(keeping).await?.len() as u64)
+        Ok(missing)
+    }
+
+    /// Waits until the segments that are full now are in the bucket, except those that will never be moved. Fails if
+    /// an upload fails meanwhile, or makes no progress.
+    pub async fn await_full_segments(&self) -> Result<(), StoreError> {
+        let medium = self.disk.medium();
+        let newest = *medium.journal.segment_numbers().end();
+        let next = || medium.index.to_move(&self.unmovable.lock()).filter(|segment| *segment < newest);
+        let began = tokio::time::Instant::now();
+        while let Some(segment) = next() {
+            let since = Instant::now();
+            while next() == Some(segment) {
+                self.bucket.check_writes_since(began)?;
+                if since.elapsed() > WRITE_TIMEOUT + LONGEST_PAUSE {
+                    return Err(unavailable(format!("segment {segment} does not reach the bucket")));
+                }
+                tokio::time::sleep(LOOK_AT_COPIES_EVERY).await;
+            }
+        }
+        Ok(())
     }
 
     /// Waits until all segments up to this one are moved, then deletes their recent copies.

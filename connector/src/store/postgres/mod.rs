@@ -19,6 +19,7 @@
 //! write.
 
 mod address;
+mod adoption;
 mod link;
 mod sql;
 mod vacuum;
@@ -26,7 +27,8 @@ mod vacuum;
 pub use address::DatabaseAddress;
 
 use super::{
-    Census, Kept, Label, Labelled, Pending, Presence, Reading, Record, Removed, Store, StoreError, closed, unavailable,
+    Adopter, Census, Kept, Label, Labelled, Pending, Presence, Reading, Record, Removed, Store, StoreError, closed,
+    unavailable,
 };
 use crate::model::{Write, Writes, gather};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -460,6 +462,10 @@ impl Store for PostgresStore {
             self.shared.asking.ask(sql::PROBE, &[]).await?;
             self.shared.vacuum.check().await
         })
+    }
+
+    fn adopter(&self) -> Option<&dyn Adopter> {
+        Some(self)
     }
 
     fn used_bytes(&self) -> u64 {

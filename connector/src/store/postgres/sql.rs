@@ -112,6 +112,44 @@ pub const REMOVE: &str = concat!(
     " FROM removed"
 );
 
+/// Returns the key of each fence under a node's number, and whether it has a token.
+pub const FENCES: &str = "SELECT commitment, salt <> '' FROM waybill_payloads WHERE node = $1 AND box = 'fence'";
+
+/// Takes a dismissed node's token away. Like [`FENCE`], it waits for that node's running writes.
+pub const SHUT_OUT: &str = concat!(
+    "UPDATE waybill_payloads SET salt = '' WHERE node = $1 AND box = 'fence' AND commitment = $2 RETURNING ",
+    durably!()
+);
+
+pub const PAGE_WITH_LABELS: &str = "
+SELECT commitment, (SELECT label FROM waybill_labels WHERE node = $1 AND box = $2 AND commitment = stored.commitment)
+FROM waybill_payloads stored WHERE node = $1 AND box = $2 AND commitment > $3 ORDER BY commitment LIMIT $4";
+
+pub const PAGE_WITHOUT_LABELS: &str = "
+SELECT commitment, NULL::bytea FROM waybill_payloads
+WHERE node = $1 AND box = $2 AND commitment > $3 ORDER BY commitment LIMIT $4";
+
+/// Gives rows of node `$3` to node `$1`, or deletes them if that node has the same payloads. Labels follow through
+/// their foreign key. The rows are locked in order, so that two adopters cannot deadlock, and the second skips the rows
+/// that the first has taken.
+pub const MOVE: &str = concat!(
+    "WITH locked AS (
+        SELECT commitment, EXISTS (
+            SELECT FROM waybill_payloads WHERE node = $1 AND box = $2 AND commitment = theirs.commitment
+        ) AS is_here
+        FROM waybill_payloads theirs WHERE node = $3 AND box = $2 AND commitment = ANY($4) ORDER BY commitment FOR UPDATE
+    ), deleted AS (
+        DELETE FROM waybill_payloads WHERE node = $3 AND box = $2
+        AND commitment = ANY(ARRAY(SELECT commitment FROM locked WHERE is_here))
+    ), moved AS (
+        UPDATE waybill_payloads SET node = $1 WHERE node = $3 AND box = $2
+        AND commitment = ANY(ARRAY(SELECT commitment FROM locked WHERE NOT is_here))
+        RETURNING octet_length(batch) AS bytes
+    ) SELECT count(*), coalesce(sum(bytes), 0)::bigint, ",
+    durably!(),
+    " FROM moved"
+);
+
 /// Returns whether this user may vacuum the table, how often the table and its TOAST table have been vacuumed, and the
 /// id of the next transaction. The permission is checked because `VACUUM` only warns if the user lacks it.
 pub const VACUUMS: &str = "

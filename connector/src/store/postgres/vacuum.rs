@@ -77,6 +77,11 @@ impl Vacuum {
         deleted.take_if(|deleted| deleted.len() > KEYS_MAX);
     }
 
+    /// Treats every key as deleted, as after a start.
+    pub fn on_any_deleted(&self) {
+        *self.deleted.lock() = Deleted(None);
+    }
+
     /// Succeeds once the deleted rows with these keys are vacuumed. A failed call may be repeated, and then waits for
     /// the same `VACUUM`.
     pub async fn run(&self, keys: &[Commitment]) -> Result<(), StoreError> {

@@ -3,6 +3,7 @@
 //! Further tests are specific to each store, and cover crashes, damage and an unavailable medium. The tests start real
 //! servers. Tests that need more than Rust installed are ignored by default, and run with `--ignored`.
 
+mod adoption;
 mod azurite;
 pub(crate) mod disk;
 mod object;

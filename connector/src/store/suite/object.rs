@@ -389,27 +389,6 @@ async fn object_an_old_disk_that_is_set_aside_is_merged_with_the_bucket() {
 }
 
 #[tokio::test]
-async fn object_another_node_takes_over_what_a_lost_one_had_in_the_bucket() {
-    let s3 = S3::start();
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path(), &options(&s3)).await;
-    let records = keep_all(&store, 0..200).await;
-    // Full, so that all of those before are in the bucket.
-    keep_all(&store, 200..270).await;
-    until_moved(dir.path()).await;
-    drop(store);
-    let node = moved(&s3)[0].ancestors().nth(2).unwrap().to_owned();
-    fs::rename(&node, node.with_file_name("node-5")).unwrap();
-    let resources = Resources::new(1 << 20);
-    let empty = tempfile::tempdir().unwrap();
-    let heir =
-        ObjectStore::open("test", NodeId(5), empty.path(), &resources, &small(), &options(&s3), &Tasks::default())
-            .await
-            .unwrap();
-    all_are_kept(&heir, &records).await;
-}
-
-#[tokio::test]
 async fn object_what_was_on_disk_moves_to_the_bucket_and_a_way_through_the_disk_loses_nothing() {
     let s3 = S3::start();
     let dir = tempfile::tempdir().unwrap();
