@@ -1,5 +1,6 @@
 //! Tests that a network survives killed processes, stopped nodes, deleted files and flipped bytes.
 
+mod adoption;
 mod backups;
 mod corruption;
 mod earlier_versions;

@@ -18,7 +18,8 @@ use waybill_types::{NetworkId, NodeId};
 /// Cache size for the stores' indexes. It can be small, because the newest positions are in memory anyway.
 const INDEX_CACHE_BYTES: u64 = 8 << 20;
 const PROGRESS_DIR: &str = "removed";
-/// The file that names the node that created the stores. It exists only if that node was a predecessor of this one.
+/// The file that names the predecessor under whose number this node stores its payloads. Only release 0.4 wrote it,
+/// when it made a successor on the predecessor's disk.
 const FIRST_OWNER_FILE: &str = "stores-of";
 
 /// The stores of a connector.
@@ -61,13 +62,16 @@ impl Stores {
         options.store.of_network(network).check("outbox", node, tasks).await
     }
 
-    /// Hands the stores in `dir` to whichever node runs there next. In a bucket or a database they stay under the
-    /// number of the node that created them.
-    pub fn leave_to_successor(dir: &Path, node: NodeId, options: &Options) -> io::Result<()> {
+    /// Hands the stores in `dir` to whichever node runs there next. That node [adopts](crate::Leftovers) the payloads
+    /// that are in a bucket or a database.
+    pub fn leave_to_successor(dir: &Path, options: &Options) -> io::Result<()> {
         if let Choice::Bucket(_) = options.store {
             ["outbox", "inbox"].iter().try_for_each(|name| inherited::set_aside(&dir.join(name)))?;
         }
-        files::store(&dir.join(FIRST_OWNER_FILE), &first_owner(dir)?.unwrap_or(node).0.to_be_bytes())?;
+        match std::fs::remove_file(dir.join(FIRST_OWNER_FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
         Self::forget_progress(dir)
     }
 

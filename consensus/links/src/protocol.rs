@@ -120,6 +120,8 @@ pub enum Service {
     ShareGroups = 58,
     /// A former reader's signature for batches that it got while it could read.
     LateReceipt = 64,
+    /// The node number under which the node stores its payloads, for others of its organisation.
+    StorePart = 74,
     /// Whether the node has caught up since it joined, for others of its organisation.
     CaughtUp = 77,
     /// The caller's own restrictions that its takeover has left out of the node's copy of the system ledger.
@@ -156,6 +158,7 @@ impl Service {
             | Service::Folders
             | Service::ShareGroups
             | Service::Stranded
+            | Service::StorePart
             | Service::Holdings => true,
             Service::GlobalRaft
             | Service::Blocks
@@ -214,6 +217,7 @@ impl Service {
             | Service::Folders
             | Service::ShareGroups
             | Service::Stranded
+            | Service::StorePart
             | Service::Holdings => Disclosed::Nothing,
             // These concern only the two nodes, or require a certificate or a role in the topic.
             Service::About
@@ -271,6 +275,7 @@ impl Service {
             | Service::Proposals
             | Service::CaughtUp
             | Service::NetworkChange
+            | Service::StorePart
             | Service::Holdings
             | Service::Folders
             | Service::ShareGroups

@@ -20,6 +20,7 @@
 //! | lane | the offsets at which one sender's batches may be missing here, and when to try each again |
 //! | run | in a lane, a range of batches that are still open for the same reason; in `backup`, one backup being taken |
 //! | orphan | a payload that was stored for a `Send` or a `Rewrite` that can never take effect |
+//! | to adopt | to move a dismissed node's payloads in a bucket or a database to this node's own part of it |
 //! | stale payload | a payload that is still stored although the step that removes it has passed |
 //!
 //! A background loop is named `run`, or `run_` and a noun where there are several. It runs until it is cancelled, and

@@ -1,10 +1,13 @@
-//! Imports the backup's payloads into the successor's stores, and finds out which payloads are still missing.
+//! Fills the successor's stores from the lost nodes' bucket or database and from the backup, and finds out which
+//! payloads are still missing.
 
 use super::Failure;
 use super::directory::Directory;
+use super::request::Say;
 use super::source::Source;
 use futures_util::future::try_join_all;
 use std::ops::RangeInclusive;
+use std::path::Path;
 use waybill_connector::Stores;
 use waybill_connector::backup::{Exported, Importer};
 use waybill_consensus::node::Node;
@@ -13,7 +16,9 @@ use waybill_identity::Identity;
 use waybill_ledger::partition::BatchEntry;
 use waybill_node::deletion::erasures_in_log;
 use waybill_node::received;
+use waybill_node::reconcile::adoption::Adoption;
 use waybill_node::wanted::{self, Origin, Want, Wants};
+use waybill_types::plural::count;
 use waybill_types::{Commitment, LedgerId, Offset, OrgId};
 
 const AT_ONCE: usize = 1024;
@@ -37,6 +42,25 @@ pub(super) struct Missing {
     /// How many of them nobody has. `offsets` is the range that contains them.
     pub lost: u64,
     pub offsets: Option<RangeInclusive<Offset>>,
+}
+
+/// Adopts what the dismissed nodes have left in the successor's bucket or database, if it has one. `data` is its data
+/// directory.
+///
+/// Returns false if payloads may be left there, in which case no batch may be called lost. That does not stop the
+/// restore, because the running node goes on adopting.
+pub(super) async fn adopt(node: &Node, importer: &Importer, data: &Path, say: Say<'_>) -> bool {
+    let Some(leftovers) = importer.leftovers() else { return true };
+    say("Looking for payloads that the lost nodes have left in the bucket or database.".into());
+    let adopted = Adoption::new(node.clone(), leftovers, data).pass().await;
+    say(match &adopted {
+        Ok(payloads) => format!("Adopted {} from there.", count(*payloads, "payload")),
+        Err(error) => format!(
+            "They are NOT all adopted yet: {error}. The node goes on with that, and confirms no erasure until then. \
+             Afterwards `waybill payload lost` lists any batches that are missing."
+        ),
+    });
+    adopted.is_ok()
 }
 
 /// Imports the backup's batches, or only counts them unless `writes` is set. Batches that the ledgers have erased or

@@ -322,12 +322,13 @@ async fn finish(
     let mut missing = BTreeMap::new();
     if successor.connector_address.is_some() {
         payloads::with_stores(directory, node, identity, async |importer| {
+            let has_adopted = payloads::adopt(node, importer, data, say).await;
             imported = payloads::import(source, node, importer, true).await?;
             // Look for missing payloads only if no other node of ours stays, since those nodes would have them.
             for replica in node
                 .replicas()
                 .into_iter()
-                .filter(|replica| replica.ledger != LedgerId::SYSTEM && source.kept.is_empty())
+                .filter(|replica| replica.ledger != LedgerId::SYSTEM && source.kept.is_empty() && has_adopted)
             {
                 for origin in [Origin::Sent, Origin::Received] {
                     missing

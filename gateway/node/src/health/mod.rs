@@ -112,7 +112,7 @@ impl Monitor {
         let others = peers.iter().filter(|peer| !peer.is_self);
         let wrong_clocks: Vec<_> =
             others.filter_map(against_median).filter(|(_, offset_ms)| is_off(*offset_ms)).collect();
-        let Status { copying, shortfall, failing, refusing } =
+        let Status { copying, shortfall, failing, adopting, refusing } =
             self.reconciler.as_ref().map(|it| it.status()).unwrap_or_default();
         let faults = [
             peers.iter().all(|peer| !peer.is_self).then(Problem::left),
@@ -145,6 +145,7 @@ impl Monitor {
             refusing.map(Problem::too_few_copies),
             // An organisation's nodes often share a bucket or a database.
             (!failing.is_empty()).then(|| Problem::stores_failing(&failing)),
+            adopting.as_deref().map(Problem::adopting),
             (shortfall.awaited + shortfall.at_partners > 0).then(|| Problem::payloads_missing(shortfall)),
             (shortfall.lost > 0).then(|| Problem::payloads_lost(shortfall.lost)),
             (!reopening.is_empty()).then(|| Problem::restored(&withheld, &reopening)),

@@ -75,6 +75,8 @@ pub enum Kind {
     Replacing,
     /// A store of payloads does not work.
     StoreFailing,
+    /// Dismissed nodes may have left payloads in the bucket or database that the node has not adopted yet.
+    Adopting,
     /// The node lacks batches of its organisation, and the nodes or stores that may have them do not answer.
     PayloadsMissing,
     /// Batches of its organisation are lost.
@@ -232,6 +234,14 @@ impl Problem {
             Kind::StoreFailing,
             format!("a payload store is failing ({}): {}", names.join(", "), errors.join("; ")),
         )
+    }
+
+    pub(super) fn adopting(wait: &str) -> Self {
+        let text = format!(
+            "erasures are not confirmed until the payloads that dismissed nodes have left in the bucket or database \
+             are adopted: {wait}"
+        );
+        Self::new(Kind::Adopting, text)
     }
 
     pub(super) fn payloads_missing(Shortfall { awaited, at_partners, .. }: Shortfall) -> Self {

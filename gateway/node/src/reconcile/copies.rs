@@ -209,7 +209,7 @@ impl Work<'_> {
         absent: Vec<Absent>,
     ) -> Result<Vec<(Offset, OpenReason)>, StepError> {
         let asked: Vec<_> = absent.iter().map(|one| one.entry.clone()).collect();
-        let acquired = self.acquirer(replica).acquire(&asked).await;
+        let acquired = self.acquire(replica, &asked).await;
 
         // The batches may have been erased or deleted during the transfer. Unless our replica follows the ledger, the
         // stores have not refused them.

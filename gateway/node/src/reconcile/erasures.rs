@@ -5,7 +5,7 @@
 //! Whole batches are destroyed at once. A batch that loses single records is first replaced by the
 //! [cleaner](crate::deletion::cleaner). A node has carried out an erasure when its earlier writes are settled, the
 //! copies from producers' retries and from rewrites that were never sequenced are gone, and the stores have no other
-//! copy.
+//! copy. It is confirmed only once nothing is left to [adopt](super::adoption) from dismissed nodes.
 //!
 //! This step has no cursor. After a start every erasure is checked again, since the stores may have been restored from
 //! a backup.
@@ -105,11 +105,9 @@ struct GatheredPayloads {
 pub(super) fn answer_siblings(reconciler: &Arc<Reconciler>) {
     let ours = reconciler.clone();
     reconciler.node.services().register(Service::Erased, move |_, ledger| {
-        ready(
-            LedgerId::from_bytes(&ledger)
-                .ok()
-                .and_then(|ledger| Some(ours.partition(ledger)?.erased.lock().to_bytes())),
-        )
+        let partition = LedgerId::from_bytes(&ledger).ok().and_then(|ledger| ours.partition(ledger));
+        let partition = partition.filter(|partition| ours.work(partition).has_seen_all_adopted());
+        ready(partition.map(|partition| partition.erased.lock().to_bytes()))
     });
 }
 
@@ -225,6 +223,9 @@ impl Work<'_> {
                         "more of our nodes to be up, since most of them must store the rewritten batch".to_owned()
                     }
                     (Stage::Seen, _) => "our store, or for its rewrite to be sequenced: the log says why".to_owned(),
+                    _ if !self.has_seen_all_adopted() => {
+                        "the payloads that dismissed nodes have left in our store to be adopted".to_owned()
+                    }
                     _ => "our other nodes, or for the partition to sequence our answer".to_owned(),
                 };
                 (*height, format!("the erasure of offsets {first} to {last} waits for {cause}"))
@@ -578,11 +579,21 @@ impl Work<'_> {
         if erasures.is_empty() || self.reconciler.keeps_erased.is_some() {
             return erasures;
         }
+        if !self.has_seen_all_adopted() {
+            return Vec::new();
+        }
         let ask = |node| self.node.call(node, Service::Erased, self.ledger.to_bytes(), SIBLING_TIMEOUT);
         for answer in join_all(siblings::connectors(self.node).into_iter().map(ask)).await {
             let there = answer.ok().and_then(|answer| Vec::<Erasure>::from_bytes(&answer).ok());
             let there: HashSet<_> = there.into_iter().flatten().collect();
             erasures.retain(|erasure| there.contains(erasure));
+        }
+        // Look once more: a dismissed node may have written since the last pass, or a node that was not asked may have
+        // been dismissed only just now.
+        if let Some(adoption) = self.reconciler.adoption.as_ref().filter(|_| !erasures.is_empty())
+            && !(self.has_seen_all_adopted() && adoption.pass().await.is_ok() && self.has_seen_all_adopted())
+        {
+            erasures.clear();
         }
         erasures
     }

@@ -18,6 +18,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | [`adoption`] | taking over what dismissed nodes have left in a bucket or a database |
 //! | `source` | reading a partition's ledger, whether this node follows it or not |
 //! | `stale` | payloads that are still stored although the step that removes them has passed |
 //! | `former` | erasures on a ledger that this node no longer follows |
@@ -29,6 +30,7 @@
 //! A payload is destroyed only on evidence. A missing entry does not prove that a payload is garbage: the entry may be
 //! about to be sequenced, or this copy of the ledger may be behind or cut.
 
+pub mod adoption;
 mod copies;
 mod counting;
 mod declined;
@@ -52,6 +54,7 @@ use crate::deletion::cleaner::{self, CleanError, Outdated};
 use crate::retry::Retry;
 use crate::wanted::{Acquirer, Origin, Turns};
 use crate::{erasure_news, unarchived};
+use adoption::Adoption;
 use lane::Lane;
 use parking_lot::Mutex;
 use source::Source;
@@ -60,7 +63,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
@@ -109,6 +112,8 @@ pub struct Reconciler {
     connector: Arc<Connector>,
     /// The organisation's reason for keeping erased records, if it does.
     keeps_erased: Option<String>,
+    /// It is `None` if the payloads are on the local disk.
+    adoption: Option<Arc<Adoption>>,
     /// The batches that only the cleaner can mend, which we hand over to it here.
     outdated: Outdated,
     dir: PathBuf,
@@ -149,6 +154,8 @@ struct Partition {
     has_proposed: AtomicBool,
     /// The erasures that this node has carried out.
     erased: Mutex<Vec<Erasure>>,
+    /// The round of [`adoption`] in which the steps last started again, and so the one for which `erased` holds.
+    round: AtomicU64,
     /// What other nodes have proved about the ledger since this node stopped following it.
     heard: Mutex<Arc<ProvedDeletions>>,
     /// Held while this node has a fence under way: a ledger entry after which its abandoned entries can no longer
@@ -167,6 +174,7 @@ impl Partition {
             copies: Mutex::default(),
             has_proposed: AtomicBool::default(),
             erased: Mutex::default(),
+            round: AtomicU64::default(),
             heard: Mutex::default(),
             fence,
         })
@@ -201,6 +209,7 @@ impl Reconciler {
     ) -> Arc<Self> {
         Arc::new(Reconciler {
             started_ms: node.clock().now_ms(),
+            adoption: connector.leftovers().map(|leftovers| Arc::new(Adoption::new(node.clone(), leftovers, &dir))),
             node,
             connector,
             keeps_erased,
@@ -230,6 +239,10 @@ impl Reconciler {
         erasures::answer_siblings(this);
         only_copies::answer_others(this);
         status::answer_siblings(this);
+        adoption::answer_siblings(this);
+        if let Some(adoption) = &this.adoption {
+            tasks.restarting("adoption", (this.clone(), adoption.clone()), adoption::run);
+        }
         tasks.restarting(TASK, this.clone(), Self::run);
         tasks.restarting("former-ledgers", this.clone(), former::run);
         tasks.restarting("scrub", this.clone(), scrub::run);
@@ -422,6 +435,10 @@ impl<'a> Work<'a> {
                 hurry.mark_unchanged();
                 steps.attempts.iter_mut().for_each(Retry::hurry);
             }
+            if let Err(error) = Box::pin(self.follow_adoption(&mut steps)).await {
+                tracing::debug!(ledger = %self.ledger, %error, "the steps cannot start again after an adoption yet");
+                continue;
+            }
             let source = Source::of(self.node, self.ledger).with(self.partition.heard.lock().clone());
             let progress = source.replica().map(|replica| replica.upkeep.progress());
             // Boxed, since a node has thousands of idle partitions.
@@ -436,6 +453,28 @@ impl<'a> Work<'a> {
                 Some(Ok(())) = async { Some(progress?.changed().await) } => {}
             }
         }
+    }
+
+    /// Makes all steps start again if payloads have been adopted, since some of those should already be gone.
+    async fn follow_adoption(self, steps: &mut Steps) -> Result<(), StepError> {
+        let round = self.reconciler.adoption.as_ref().map_or(0, |adoption| adoption.round());
+        if round != self.partition.round.load(Ordering::Acquire) {
+            let is_new = self.connector.progress().start_again(self.ledger, round)?;
+            *steps = Steps::default();
+            self.partition.erased.lock().clear();
+            self.partition.round.store(round, Ordering::Release);
+            if is_new && !self.node.global().system().is_at_home(self.ledger.topic) {
+                let _turn = self.reconciler.disposing.acquire().await;
+                self.count().await.or_log("adopted payloads count towards partners' budgets from the next start on");
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether no dismissed node's part of our store can have payloads that this partition's steps have not seen.
+    fn has_seen_all_adopted(self) -> bool {
+        let round = self.partition.round.load(Ordering::Acquire);
+        self.reconciler.adoption.as_ref().is_none_or(|adoption| adoption.is_complete_in(round))
     }
 
     /// See [`BusyPartitions::stretch`](waybill_consensus::replica::BusyPartitions::stretch).
@@ -506,8 +545,18 @@ impl<'a> Work<'a> {
 
     /// Gets or verifies batches that our organisation has sent, and counts them towards a new node's progress.
     async fn acquire_sent(self, replica: &'a ReplicaHandle, entries: &[Arc<BatchEntry>]) -> Vec<Result<(), Lack>> {
-        let acquired = self.acquirer(replica).acquire(entries).await;
+        let acquired = self.acquire(replica, entries).await;
         self.reconciler.note_copied(acquired.iter().flatten().count() as u64);
+        acquired
+    }
+
+    /// See [`Acquirer::acquire`]. No batch counts as lost while it may still be in a dismissed node's part of our store.
+    async fn acquire(self, replica: &'a ReplicaHandle, entries: &[Arc<BatchEntry>]) -> Vec<Result<(), Lack>> {
+        let has_all = self.reconciler.adoption.as_ref().is_none_or(|adoption| adoption.has_all());
+        let mut acquired = self.acquirer(replica).acquire(entries).await;
+        for got in acquired.iter_mut().filter(|got| !has_all && matches!(got, Err(Lack::Lost | Lack::AtPartners))) {
+            *got = Err(Lack::Unavailable);
+        }
         acquired
     }
 

@@ -12,7 +12,7 @@
 
 use super::removal::LISTED_AT_ONCE;
 use super::source::Source;
-use super::{Reconciler, StepError, Work};
+use super::{Reconciler, StepError, Work, adoption};
 use crate::ledgers::no_op;
 use crate::siblings;
 use std::collections::{BTreeSet, HashMap};
@@ -230,6 +230,9 @@ impl Work<'_> {
 
     /// The height below which a node's proposals are decided on our own replica. `None` if that is not known now.
     async fn ask(self, replica: &ReplicaHandle, origin: NodeId, insists: bool) -> Option<Height> {
+        if adoption::can_never_submit(self.node, replica, origin) {
+            return Some(Height::MAX);
+        }
         // A node that has left can submit nothing. If it is admitted again, that is in a later block.
         let executed = replica.reader.executed_height();
         if replica.reader.submitters().has_left(origin) {

@@ -41,6 +41,8 @@ pub struct Status {
     pub shortfall: Shortfall,
     /// The stores that fail, each with its error.
     pub failing: Vec<(&'static str, String)>,
+    /// What the [adoption](super::adoption) of dismissed nodes' payloads waits for, while it is not complete.
+    pub adopting: Option<String>,
     /// Where too few of our nodes are up for `acks=all`.
     pub refusing: Option<Refusing>,
 }
@@ -121,6 +123,7 @@ impl Reconciler {
     /// Returns the state of the node's payloads. It reads only memory.
     pub fn status(&self) -> Status {
         let refusing = self.refusing();
+        let adopting = self.adoption.as_ref().and_then(|adoption| adoption.wait());
         let known = self.status.lock();
         let mut shortfall = Shortfall::default();
         for one in known.shortfalls.values() {
@@ -128,7 +131,7 @@ impl Reconciler {
             shortfall.at_partners += one.at_partners;
             shortfall.lost += one.lost;
         }
-        Status { copying: known.copying, shortfall, failing: known.failing.clone(), refusing }
+        Status { copying: known.copying, shortfall, failing: known.failing.clone(), adopting, refusing }
     }
 
     /// Whether a topic with these settings refuses `acks=all`, because too few of our nodes could store a copy.

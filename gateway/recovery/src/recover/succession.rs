@@ -295,7 +295,7 @@ impl Handover {
             // From here on, neither the old node nor the successor can start until the successor is complete.
             RestoreState::begun(self.predecessor, self.time_ms).save(data)?;
             files::store(&data.join(INHERITED_BACKUP_FILE), &known_ms.unwrap_or(0).to_bytes())?;
-            Stores::leave_to_successor(data, self.predecessor, &case.directory.settings().payloads)?;
+            Stores::leave_to_successor(data, &case.directory.settings().payloads)?;
             move_all(OF_THE_KEY.into_iter().chain(["superseded"]), data, &data.join(&aside))?;
             let mut other_keys = names_in(&config.keys)?;
             other_keys.retain(|name| config.keys.join(name).join(KEY_FILES[0]).exists());
