@@ -30,6 +30,8 @@ pub enum Kind {
     SignedButStored,
     /// Only one of an organisation's several nodes has a record.
     Uncopied,
+    /// A successor cannot export something that its predecessor could when it was backed up.
+    Unrestored,
     /// A consumer group or a share group never gets an acknowledged record.
     Skipped,
     /// A share group delivers a record after it has confirmed that the record was accepted.
@@ -82,7 +84,7 @@ impl Kind {
             Kind::Unsigned => 3,
             Kind::Unarchived => 4,
             Kind::SignedButMissing | Kind::SignedButStored => 5,
-            Kind::Uncopied => 6,
+            Kind::Uncopied | Kind::Unrestored => 6,
             Kind::Skipped | Kind::Redelivered => 7,
             Kind::RevokedButServed => 8,
             Kind::ErasedButServed | Kind::ErasedButStored | Kind::Unconfirmed => 9,

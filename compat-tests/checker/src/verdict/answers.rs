@@ -14,9 +14,10 @@ use crate::finding::{Finding, Kind};
 use crate::history::{Log, Seen, name_at};
 
 /// The status with which a node says that it has removed the evidence of an offset.
-const GONE: u16 = 410;
+pub(super) const GONE: u16 = 410;
 
 /// A node's audit of a topic, by partition and first offset.
+#[derive(Default)]
 pub(super) struct Audit(pub BTreeMap<(i32, i64), Row>);
 
 /// What an audit says of one batch.
@@ -122,6 +123,7 @@ pub(super) struct Story {
     pub first_offset: i64,
     pub last_offset: i64,
     pub events: Vec<Event>,
+    pub countersigned_by: Vec<Value>,
     pub content: Option<Content>,
 }
 

@@ -12,6 +12,7 @@
 //! | `signatures` | that what consumers got is signed for, and is in receipt archives | 3, 4 |
 //! | `stores` | what disks, buckets and databases have, and what erasures' confirmations say of them | 5, 6, 8, 9, 10 |
 //! | `receipts` | that audits are complete and agree, and that receipts prove them | 2, 11 |
+//! | `exports` | that a successor can export what its predecessor could | 6 |
 //! | `health` | readiness, alerts and logs | 13 |
 //! | `decisions` | that owners' topics, settings and revocations are as their operators have left them | 14 |
 //!
@@ -19,6 +20,7 @@
 
 mod answers;
 mod decisions;
+mod exports;
 mod health;
 mod reading;
 mod receipts;
@@ -32,6 +34,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use self::answers::Story;
+pub use self::exports::Exports;
 use crate::finding::{Finding, Kind};
 use crate::groups::Delivery;
 use crate::history::{Contents, History, Log};
@@ -148,6 +151,18 @@ pub fn judge_possession(
     verdict.once(|verdict| verdict.check_possession(&recent));
     // Senders may be down or behind in the middle of a run. The last verdict insists on their answers.
     verdict.findings.retain(|finding| finding.kind == Kind::SignedButMissing);
+    verdict.findings
+}
+
+/// Notes what a node can export, before it is backed up.
+pub fn note_exports(network: &mut dyn Network, setup: &Setup, node: Node) -> Exports {
+    Verdict::new(network, setup).note_exports(node)
+}
+
+/// Checks that the successor from that backup can export the same, unless retention or an erasure has removed it since.
+pub fn judge_exports(network: &mut dyn Network, setup: &Setup, before: &Exports) -> Vec<Finding> {
+    let mut verdict = Verdict::new(network, setup);
+    verdict.patiently(|verdict| verdict.check_exports(before));
     verdict.findings
 }
 

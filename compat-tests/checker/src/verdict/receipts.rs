@@ -120,7 +120,7 @@ impl Verdict<'_> {
             || log.topic.sealing == "key-on-receipt" && !has_read_earlier_form
     }
 
-    fn export(&mut self, node: Node, log: &Log, options: &str) -> Result<Vec<Story>, Finding> {
+    pub(super) fn export(&mut self, node: Node, log: &Log, options: &str) -> Result<Vec<Story>, Finding> {
         let words = format!("receipt export {} {options} -o {EXPORTED}", log.name_at(node.organisation));
         let exported = self.network.waybill(Some(node.name), &words);
         exported.map_err(|said| Kind::Unproved.at(format!("{words} at {}: {said}", node.name)))?;

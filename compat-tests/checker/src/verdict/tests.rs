@@ -25,6 +25,7 @@ impl Canned {
         let story = json!({
             "owner": "acme", "topic": "t", "partition": 0, "first_offset": 0, "last_offset": 0,
             "events": [event("sent", "acme"), event("received", "globex")],
+            "countersigned_by": [],
             "content": {"rewritten": false, "records": [{"offset": 0, "value": marker("t", 0)}]},
         });
         let pages = [

@@ -10,6 +10,7 @@
 //! | `misdeeds` | dishonest nodes |
 //! | `operator` | commands, and what a node tells its operator |
 //! | `replacing` | replacing one of an organisation's nodes |
+//! | `backups` | disturbing a backup, and what a successor can export |
 //! | `roots` | changes that roots sign offline |
 //! | `secrets` | what a member could find out about another |
 //! | `clients` | topics and records |
@@ -19,6 +20,7 @@
 //! | `verdict` | [`Sim::settle`], which checks all promises |
 
 mod accidents;
+mod backups;
 mod clients;
 mod faults;
 mod groups;

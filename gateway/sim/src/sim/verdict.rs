@@ -61,7 +61,7 @@ impl Sim {
         findings
     }
 
-    fn setup(&self, patience: Duration) -> Setup {
+    pub(super) fn setup(&self, patience: Duration) -> Setup {
         let node = |name| Node { name, organisation: organisation_of(name) };
         Setup {
             nodes: self.machines().into_iter().map(node).collect(),

@@ -52,6 +52,7 @@ guards! {
     SignedButMissing: a_received_record_that_is_on_no_disk,
     SignedButStored: a_copy_that_outlives_its_confirmed_erasure,
     Uncopied: a_record_on_one_of_two_disks,
+    Unrestored: a_backup_without_the_receipts_of_a_deleted_topic,
     Skipped: a_group_that_is_told_a_later_offset,
     Redelivered: an_accepted_record_that_is_released,
     RevokedButServed: a_feigned_revocation,
@@ -335,6 +336,18 @@ fn an_original_that_is_removed(sim: &mut Sim) -> Vec<Kind> {
     assert_eq!(judge_folders(), []);
     fs::remove_file("scan").expect("the original");
     judge_folders()
+}
+
+/// The run that would have had them never takes place.
+fn a_backup_without_the_receipts_of_a_deleted_topic(sim: &mut Sim) -> Vec<Kind> {
+    begin(sim, orders());
+    sim.back_up("acme");
+    write_a_pair(sim);
+    sim.act("orders", Act::Delete);
+    sim.sleep(Duration::from_secs(5));
+    let exports = sim.exports("acme");
+    sim.restore("acme");
+    sim.judge_exports(&exports, PATIENCE).iter().map(|finding| finding.kind).collect()
 }
 
 fn a_sender_that_serves_wrong_bytes(sim: &mut Sim) -> Vec<Kind> {
