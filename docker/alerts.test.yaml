@@ -215,6 +215,35 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'waybill_backup_result{instance="acme", job="waybill", result="complete"}'
+        values: 1 0x40
+      # The second attempt succeeds.
+      - series: 'waybill_backup_result{instance="globex", job="waybill", result="complete"}'
+        values: 1 0x3 1x36
+      - series: 'waybill_backup_result{instance="globex", job="waybill", result="failed"}'
+        values: 0 1x3 0x36
+    alert_rule_test:
+      - {alertname: WaybillBackupFails, eval_time: 29m, exp_alerts: []}
+      - alertname: WaybillBackupFails
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, result: complete}
+            exp_annotations: {summary: "The last backup of acme has failed or is incomplete: see `waybill status`"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_backup_age_seconds{instance="acme", job="waybill"}'
+        values: 172680+60x5
+    alert_rule_test:
+      - {alertname: WaybillBackupOld, eval_time: 2m, exp_alerts: []}
+      - alertname: WaybillBackupOld
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill}
+            exp_annotations: {summary: "The last backup of acme is 2d 0h 1m 0s old"}
+
+  - interval: 1m
+    input_series:
       - series: 'waybill_certificate_expiry_timestamp_seconds{instance="acme", job="waybill", of="links"}'
         values: 1209900x10
     alert_rule_test:

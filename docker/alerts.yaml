@@ -72,6 +72,15 @@ groups:
         for: 5m
         annotations:
           summary: "The disk of {{ $labels.instance }} is nearly full"
+      - alert: WaybillBackupFails
+        expr: waybill_backup_result{result="complete"} == 0
+        for: 30m
+        annotations:
+          summary: "The last backup of {{ $labels.instance }} has failed or is incomplete: see `waybill status`"
+      - alert: WaybillBackupOld
+        expr: waybill_backup_age_seconds > 2 * 24 * 3600
+        annotations:
+          summary: "The last backup of {{ $labels.instance }} is {{ $value | humanizeDuration }} old"
       - alert: WaybillCertificateExpires
         expr: waybill_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         annotations:

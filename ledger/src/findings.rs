@@ -61,6 +61,8 @@ checks! {
     ClockDiffers, "clock-differs", "A pull was refused, because the caller's clock and ours differ.";
     CertificateExpires, "certificate-expires", "A certificate of this node expires soon, and the node cannot renew it.";
     DamagedArchive, "damaged-archive", "A file with this node's ledgers was damaged: check the disk.";
+    BackupFailed, "backup-failed", "A backup of this node has failed, or lacks something.";
+    BackupOverdue, "backup-overdue", "The last backup of this node is more than two days old.";
     DeniedPull, "denied-pull", "A partner tried to pull a batch that it may not read.";
     DeniedEntry, "denied-transaction", "A node submitted a ledger entry that its organisation is not allowed to.";
     UnrequestedDelivery, "unrequested-delivery", "A node reported a delivery that the receiver did not request.";

@@ -96,6 +96,65 @@ fn three_commands_give_a_secured_service_that_others_join_and_a_tutorials_node_m
     assert!(refusal.contains("waybill-node does not start") && refusal.contains("tls.crt.der"), "{refusal}");
 }
 
+#[test]
+#[ignore = "needs root, debootstrap and iproute2"]
+fn the_installed_backups_refuse_a_missing_disk_try_again_and_follow_a_hidden_core() {
+    let _turn = turn::take();
+    let output = TempDir::new().expect("a temporary directory");
+    let package = fs::read(&pack(output.path(), &["--no-image"], &[])[0]).expect("a package");
+    let machine = Machine::start();
+    machine.run_with("cat >/root/waybill.deb; apt-get update; apt-get install -y /root/waybill.deb", &package);
+    machine.run(
+        "mkdir -p /mnt/backup /mnt/first /mnt/second
+        mount -t tmpfs first /mnt/first; mount -t tmpfs second /mnt/second; mount --bind /mnt/first /mnt/backup
+        waybill init acme --dir /etc/waybill --address 127.0.0.1:9094
+        waybill install --host 127.0.0.1 --backup /mnt/backup/acme
+        systemd-analyze verify waybill-backup.timer waybill-extra-backup.timer 2>&1 | (! grep waybill-)",
+    );
+    expect_services(&machine, "waybill-backup.timer waybill-extra-backup.timer");
+    // The test starts the services itself.
+    machine.run("systemctl stop waybill-backup.timer waybill-extra-backup.timer");
+    let status = || machine.run("waybill status");
+    let index = || machine.run("sha256sum </mnt/backup/acme/waybill-backup");
+    let extra_run = || {
+        let before = index();
+        machine.run("systemctl start waybill-extra-backup");
+        (index() != before).then_some(())
+    };
+    assert_eq!(extra_run(), None);
+
+    // The folder is missing without its disk. Then an earlier release has left a backup in it.
+    for stray in ["true", "cp -a /mnt/first/acme /mnt/backup"] {
+        machine.run(&format!("umount /mnt/backup; {stray}"));
+        let before = machine.run("ls -lR --full-time /mnt/backup");
+        machine.refusal("systemctl start waybill-backup");
+        assert!(status().contains("was on the file system at /mnt/backup, and is now on that at /."), "{}", status());
+        assert_eq!(machine.run("ls -lR --full-time /mnt/backup"), before);
+        machine.run("mount --bind /mnt/first /mnt/backup; systemctl start waybill-backup");
+    }
+
+    // Root agrees to a second disk, and from then on the service can use both.
+    machine.run("umount /mnt/backup; mount --bind /mnt/second /mnt/backup");
+    machine.refusal("systemctl start waybill-backup");
+    machine.run("waybill backup /mnt/backup/acme --new-destination");
+    assert_eq!(machine.run("find /mnt/backup/acme ! -user waybill"), "");
+    machine.run("systemctl start waybill-backup; umount /mnt/backup; mount --bind /mnt/first /mnt/backup");
+    machine.run("systemctl start waybill-backup");
+
+    machine.run("systemctl stop waybill-node; systemctl start waybill-extra-backup");
+    machine.refusal("systemctl start waybill-backup");
+    machine.run("systemctl start waybill-node");
+    eventually("the node knows of the failure", LIMIT, || status().contains("does not answer").then_some(()));
+    eventually("the run is repeated", 2 * LIMIT, extra_run);
+    assert!(!status().contains("FAILED"), "{}", status());
+
+    machine.run("waybill network hide-members");
+    eventually("the change is backed up", LIMIT, extra_run);
+    assert!(status().contains("The last backup has all of it"), "{}", status());
+    machine.run("waybill install --no-backup");
+    assert_eq!(machine.run("find /etc/systemd/system -name 'waybill-*backup*'"), "");
+}
+
 fn expect_services(machine: &Machine, units: &str) {
     machine.run(&format!("for unit in {units}; do systemctl is-enabled $unit; systemctl is-active $unit; done"));
 }

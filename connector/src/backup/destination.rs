@@ -7,7 +7,7 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use waybill_storage::files::{self, Readers};
 use waybill_tasks::spawn_blocking;
@@ -73,6 +73,14 @@ impl Destination {
             _ => Medium::Folder(address.into()),
         };
         Ok(Destination { address: address.trim_end_matches('/').to_owned(), medium })
+    }
+
+    /// Returns the folder, or `None` for a bucket.
+    pub fn folder(&self) -> Option<&Path> {
+        match &self.medium {
+            Medium::Folder(dir) => Some(dir),
+            Medium::Bucket(..) => None,
+        }
     }
 
     /// Reads a file. Returns `None` if there is no such file.

@@ -75,6 +75,9 @@ pub struct Status {
     /// This node's last backup.
     #[serde(default)]
     pub last_backup: Option<LastBackup>,
+    /// The last run of `waybill backup`, whether or not it has written a backup.
+    #[serde(default)]
+    pub last_backup_run: Option<BackupRun>,
     /// What is unsafe about its configuration.
     #[serde(default, rename = "unsafe")]
     pub weaknesses: Vec<Weakness>,
@@ -89,6 +92,19 @@ pub struct LastBackup {
     pub age_s: u64,
     /// The folder or bucket that holds the backup.
     pub destination: String,
+}
+
+/// A run of `waybill backup` that has ended.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BackupRun {
+    /// When the run ended.
+    pub time: String,
+    /// The folder or bucket that it was given.
+    pub destination: String,
+    /// `complete`, `incomplete` or `failed`.
+    pub result: String,
+    /// Why the run has failed, or what the backup lacks. Empty for a complete one.
+    pub reason: String,
 }
 
 /// The state of the link to another node.
@@ -234,6 +250,7 @@ impl Status {
             fault: health.faults.contains(problem),
             text: problem.to_string(),
         };
+        let last_backup = broker.backups.results.last_backup.get();
         Status {
             organisation: ledgers.org.to_string(),
             node: ledgers.node.0,
@@ -251,18 +268,24 @@ impl Status {
             grants: forwarding::pending(&system).into_iter().map(grant).collect(),
             upgrade: upgrade(broker),
             outgoing_names: outgoing_names(broker),
-            disk_loss: Some(health::cost_of_a_lost_disk(node, broker.last_backup.get().is_some())),
-            system_ledger: health::risk_to_system_ledger(node, broker.last_backup.get().map(|last| last.time_ms)),
             reopened_grants: Reopening::find(node, &broker.restore_catch_up)
                 .grants
                 .iter()
                 .map(describe_grant)
                 .collect(),
             branch_cost: broker.branches.cost(),
-            last_backup: broker.last_backup.get().map(|last| LastBackup {
+            disk_loss: Some(health::cost_of_a_lost_disk(node, last_backup.is_some())),
+            system_ledger: health::risk_to_system_ledger(node, last_backup.as_ref().map(|last| last.time_ms)),
+            last_backup: last_backup.as_ref().map(|last| LastBackup {
                 time: utc(last.time_ms),
                 age_s: ledgers.now_ms().saturating_sub(last.time_ms) / 1000,
                 destination: plain(&last.destination),
+            }),
+            last_backup_run: broker.backups.results.last_run().map(|run| BackupRun {
+                time: utc(run.time_ms),
+                destination: plain(&run.destination),
+                result: run.outcome.to_string(),
+                reason: plain(&run.reason),
             }),
             weaknesses: Vec::new(),
             problems: health.problems().filter(|problem| problem.kind != Kind::PeersAway).map(problem).collect(),

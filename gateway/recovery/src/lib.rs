@@ -16,7 +16,8 @@
 //! | module | holds |
 //! |---|---|
 //! | `backup_files` | the files of a backup in its folder or bucket |
-//! | `source` | a backup, decrypted and verified with the root |
+//! | `backup_place` | whether a destination is still the one that has the node's backup |
+//! | `source` | a backup, decrypted and verified with the root; seeding an archive from it |
 //! | `request`, `restore` | the options of a restore, and its steps in their order |
 //! | `later_nodes` | what changes if another node was admitted after the backup |
 //! | `groups` | where groups without offsets start once the organisation's ledger has gone back |
@@ -33,6 +34,7 @@
 extern crate alloc;
 
 mod backup_files;
+mod backup_place;
 mod directory;
 mod groups;
 mod later_nodes;
@@ -47,6 +49,7 @@ mod running;
 mod source;
 
 pub use backup_files::{BackupError, BackupFiles, Checked, Updated};
+pub use backup_place::{Changed, Remembered};
 pub use recover::{
     Decision, Enquiry, Facts, Options, Plan, PlanText, Problem, Recover, Refusal, Request, Status, Step, Subject,
     decide,

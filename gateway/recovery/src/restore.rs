@@ -101,8 +101,13 @@ impl Restore {
             "A restore would lose what only the node knows after {}. Nothing was changed.",
             utc(source.index.time_ms)
         ));
+        source.lacks().into_iter().for_each(say);
         let kept = source.index.ledgers.values().chain(source.index.received.values());
         match kept.flat_map(|kept| &kept.batches).map(|batches| batches.lacking).sum::<u64>() {
+            0 if source.is_incomplete() => Err("the backup can be restored, but is incomplete".into()),
+            0 if !seed.shortened.is_empty() && !self.skips_damaged => {
+                Err(format!("the evidence of {} cannot be restored", count(seed.shortened.len(), "partition")).into())
+            }
             0 => Ok(()),
             lacking => Err(format!(
                 "the backup lacks {} that the node could not read when it was taken",

@@ -1,6 +1,8 @@
 //! Reads the source that a successor is made from. That is either a backup, decrypted with the root, or what
 //! `waybill recover` has found on the node's own disk.
 
+mod evidence;
+
 use super::later_nodes::LaterNodes;
 use super::rejoin::client::SystemCopy;
 use std::collections::BTreeSet;
@@ -14,7 +16,7 @@ use waybill_ledger::genesis::Agreement;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::keyring::Keyring;
 use waybill_ledger::witness::Countersigned;
-use waybill_node::backup::{Completed, EXTRACT_FILE, Index, Piece, REMOVAL_FILE, Signed, State};
+use waybill_node::backup::{Completed, EXTRACT_FILE, Index, LACKING_FILE, Lacking, Piece, REMOVAL_FILE, Signed, State};
 use waybill_node::wanted::Origin;
 use waybill_setup::credentials::{IF_THE_ROOT_IS_LOST, Root};
 use waybill_storage::text_file;
@@ -47,6 +49,10 @@ pub(super) struct Pieces {
     /// The time at which the backup was taken, in milliseconds since 1970.
     time_ms: u64,
     skips_damaged: bool,
+    /// What the run that wrote the backup could not copy. `None` if release 0.4 or an earlier one wrote it.
+    lacking: Option<Vec<Lacking>>,
+    /// The addresses of the predecessors' backups that stay because this one lacks something.
+    predecessors: Vec<String>,
 }
 
 /// What an archive has after [`Source::seed`].
@@ -76,7 +82,8 @@ impl Source {
         let state = backup_files.piece(index.state.ok_or("the backup's index is that of an unfinished run")?).await?;
         let state =
             state.map_err(|damage| format!("{damage}, and nothing can be restored without it: use another copy"))?;
-        let state: State = opener.open(state).ok_or("the backup cannot be decrypted with this root")?;
+        let mut state: State = opener.open(state).ok_or("the backup cannot be decrypted with this root")?;
+        let lacking = state.files.remove(LACKING_FILE).as_ref().map(Vec::<Lacking>::from_bytes).transpose()?;
 
         let genesis = text_file::decode(state.files.get("genesis").ok_or("the backup has no genesis")?)?;
         let mut agreement = Agreement::parse(&genesis)?.unchanged();
@@ -99,7 +106,9 @@ impl Source {
         let lost =
             lost.ok_or_else(|| format!("{backup_files} was not written by a node of {}: do not trust it", ours.id))?;
         let successors = backup_files.successors().await?;
-        let pieces = Some(Pieces { backup_files, successors, opener, time_ms: index.time_ms, skips_damaged });
+        let predecessors = backup_files.predecessors_besides(index.node).await?;
+        let time_ms = index.time_ms;
+        let pieces = Some(Pieces { backup_files, successors, opener, time_ms, skips_damaged, lacking, predecessors });
         Ok(Source { index, state, agreement, lost, kept: BTreeSet::new(), has_own_disk: false, pieces })
     }
 
@@ -150,7 +159,16 @@ impl Source {
 
     /// Gives a node the countersignatures for its receipts. Each is verified when it is used.
     pub async fn restore_countersignatures(&self, global: &GlobalLedger) -> Result<(), Failure> {
-        for (ledger, piece) in self.pieces_of_countersignatures() {
+        self.restore_countersignatures_of(global, &|_| true).await
+    }
+
+    /// Does the same for the `wanted` ledgers alone.
+    pub async fn restore_countersignatures_of(
+        &self,
+        global: &GlobalLedger,
+        wanted: &impl Fn(LedgerId) -> bool,
+    ) -> Result<(), Failure> {
+        for (ledger, piece) in self.pieces_of_countersignatures().into_iter().filter(|(ledger, _)| wanted(*ledger)) {
             for record in self.read::<Vec<Countersigned>>(piece).await?.unwrap_or_default() {
                 let checkpoint = &record.certificate.checkpoint;
                 // Skip a countersignature from a branch, since it would replace the one that the node has.
@@ -167,7 +185,7 @@ impl Source {
         all.flat_map(|(ledger, it)| it.countersignatures.iter().map(|blocks| (*ledger, blocks.piece))).collect()
     }
 
-    /// Executes the backup's `wanted` ledgers into the archive of a data directory.
+    /// Executes the backup's `wanted` ledgers into the archive of a data directory, and gives it their evidence.
     pub async fn seed(&self, dir: &Path, wanted: impl Fn(LedgerId) -> bool) -> Result<Seed, Failure> {
         let seeding = Seeding::open(dir, self.index.network).await?;
         let mut shortened = Vec::new();
@@ -195,6 +213,7 @@ impl Source {
         if let Some(extract) = self.state.files.get(EXTRACT_FILE).filter(|_| wanted(LedgerId::SYSTEM)) {
             seeding.import_extract(extract)?;
         }
+        shortened.extend(evidence::seed(self, &seeding, &wanted).await?);
         let seed = match seeding.extract(genesis)? {
             Some(global) => Seed { system: SystemCopy::of(&global), rules: Some(global.system().rules()), shortened },
             None => {
@@ -242,6 +261,23 @@ impl Source {
     pub fn whole_backup(&self) -> Option<Completed> {
         let pieces = self.pieces.as_ref().filter(|pieces| !pieces.skips_damaged)?;
         Some(Completed { time_ms: pieces.time_ms, destination: pieces.backup_files.absolute_address() })
+    }
+
+    /// Returns a sentence on each thing that the backup is known to lack, and on where to look for it.
+    pub fn lacks(&self) -> Vec<String> {
+        let Some(pieces) = &self.pieces else { return Vec::new() };
+        let Some(lacking) = &pieces.lacking else {
+            let what = "the receipts of deleted topics, and of blocks that the node had cut";
+            return vec![format!("An earlier release wrote this backup, so it lacks {what}, if there were any.")];
+        };
+        let predecessors = pieces.predecessors.iter().filter(|_| !lacking.is_empty());
+        let lacking = lacking.iter().map(|lacking| format!("The backup is incomplete for {lacking}."));
+        lacking.chain(predecessors.map(|address| format!("A predecessor's backup is still in {address}."))).collect()
+    }
+
+    /// Whether the run that wrote the backup has said that it lacks something.
+    pub fn is_incomplete(&self) -> bool {
+        self.pieces.as_ref().and_then(|pieces| pieces.lacking.as_ref()).is_some_and(|lacking| !lacking.is_empty())
     }
 
     /// A sentence on what the backup shows.

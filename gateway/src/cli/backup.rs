@@ -1,42 +1,18 @@
-//! `waybill backup` copies a running node into a folder or bucket, and `waybill restore` makes a successor from that
-//! copy.
+//! `waybill restore` makes a successor from the copy that [`waybill backup`](super::back_up) has written.
 
-use super::client::{Preferred, open, send};
-use super::error::AskError;
+use super::client::{Preferred, send};
 use super::node::organisation;
-use super::output::{self, complain};
+use super::output;
 use super::{CliError, NodeArguments, Output};
 use crate::logging;
-use bytes::BytesMut;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
-use waybill_admin::operations::backups::{BackedUp, Confirming, TakeBackup};
-use waybill_node::backup::Frame;
-use waybill_recovery::{BackupFiles, Restore, Updated};
+use waybill_admin::operations::backups::Confirming;
+use waybill_recovery::{BackupFiles, Restore};
 use waybill_setup::credentials::{IF_THE_ROOT_IS_LOST, NodeKeys};
 use waybill_setup::directory::{Listening, NodeDir};
 use waybill_types::NodeId;
-use waybill_types::calendar::utc;
-use waybill_types::plural::{agreeing, count};
-
-#[derive(Debug, clap::Args)]
-pub(super) struct BackupArguments {
-    /// A folder, or a bucket such as s3://bucket/prefix, for this node alone. Credentials come from the environment.
-    #[arg(value_name = "DEST")]
-    destination: String,
-    /// Verify everything in DEST, and rewrite what is damaged. Otherwise each run reads a sample.
-    #[arg(long)]
-    verify: bool,
-    /// Replace a backup whose index is damaged.
-    #[arg(long)]
-    anew: bool,
-    /// Leave out the batches that partners have sent, and remove those that DEST has. Their receipts stay.
-    #[arg(long)]
-    without_received: bool,
-    #[command(flatten)]
-    node: NodeArguments,
-}
 
 #[derive(Debug, clap::Args)]
 pub(super) struct RestoreArguments {
@@ -108,68 +84,6 @@ impl TakeoverArguments {
             patience: Duration::from_secs(self.wait),
         })
     }
-}
-
-pub(super) fn back_up(arguments: &BackupArguments, out: &Output) -> Result<(), CliError> {
-    let backup_files = BackupFiles::new(&arguments.destination)?;
-    let address = arguments.node.address(Preferred::Trader)?;
-    super::runtime()?.block_on(async {
-        let checked = backup_files.check(arguments.verify, arguments.anew).await?;
-        let request = TakeBackup { request: &checked.request, without_received: arguments.without_received };
-        // The node refuses to start another backup for as long as this response is open.
-        let mut answer = open(&address, &request).await?;
-        backup_files.check_unchanged(&checked).await?;
-        let damaged = checked.request.unusable.len();
-        if damaged > 0 {
-            complain(&format!(
-                "warning: {} in {backup_files} {is} missing or damaged, and {is} written again",
-                count(damaged, "file"),
-                is = agreeing(damaged, "is", "are")
-            ));
-        }
-        let mut received = BytesMut::new();
-        let mut written_bytes = 0;
-        let (index, lacking) = loop {
-            match Frame::take(&mut received).map_err(|error| AskError::NoBackup(address.to_string(), error.into()))? {
-                None => received.extend_from_slice(&answer.next().await?),
-                Some(Frame::Piece(piece)) => {
-                    written_bytes += piece.len() as u64;
-                    backup_files.add(piece).await?;
-                }
-                Some(Frame::Progress(index)) => backup_files.note_progress(index).await?,
-                Some(Frame::Done { index, lacking }) => break (index, lacking),
-                Some(Frame::Failed(reason)) => {
-                    return Err(CliError::BackupFailedAtNode(reason, backup_files.to_string()));
-                }
-            }
-        };
-        let Updated { time_ms, size_bytes, removed_bytes } = backup_files.complete(index).await?;
-        say!(
-            out,
-            "{backup_files} shows the node at {}: {size_bytes} bytes; {written_bytes} written, {removed_bytes} removed",
-            utc(time_ms)
-        );
-        let destination = backup_files.absolute_address();
-        out.fields(json!({
-            "destination": destination,
-            "time": utc(time_ms),
-            "bytes": size_bytes,
-            "written_bytes": written_bytes,
-            "removed_bytes": removed_bytes,
-            "lacking": Vec::from_iter(lacking.iter().map(ToString::to_string)),
-        }));
-        if let Err(error) = send(&address, &BackedUp { time_ms, destination }).await {
-            complain(&format!("warning: `waybill status` will not know of this backup: {error}"));
-        }
-        lacking.iter().for_each(|lacking| complain(&lacking.to_string()));
-        match lacking.len() {
-            0 => Ok(()),
-            partitions => Err(CliError::Incomplete(format!(
-                "the backup can be restored, but is incomplete for {}",
-                count(partitions, "partition")
-            ))),
-        }
-    })
 }
 
 pub(super) fn restore(arguments: RestoreArguments, out: &Output) -> Result<(), CliError> {

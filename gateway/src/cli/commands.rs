@@ -2,9 +2,9 @@
 
 use super::node::{Kind, NodeCommand};
 use super::{
-    CliError, Output, access, alerts, apply, approve, audit, backup, config, contract, delivery, dev, feed, file, find,
-    fork, group, help, hold, init, install, invite, keys, manual, network, node, org, partner, password, payload,
-    receipt, recover, s3, secure, statement, status, topic,
+    CliError, Output, access, alerts, apply, approve, audit, back_up, backup, config, contract, delivery, dev, feed,
+    file, find, fork, group, help, hold, init, install, invite, keys, manual, network, node, org, partner, password,
+    payload, receipt, recover, s3, secure, statement, status, topic,
 };
 use clap::Parser;
 
@@ -111,7 +111,7 @@ pub(super) enum Command {
     /// Back a running node up into a folder or a bucket.
     ///
     /// A later run brings that copy up to date. Only the organisation's root can read it.
-    Backup(backup::BackupArguments),
+    Backup(back_up::Arguments),
     /// Test a backup with --check. To replace a lost node, begin with `recover`.
     ///
     /// The successor is made in the directory --dir.
@@ -174,7 +174,7 @@ impl Command {
             Command::Remove(arguments) => approve::remove(arguments, out),
             Command::Address(arguments) => approve::address(arguments, out),
             Command::Access(arguments) => access::run(arguments, out),
-            Command::Backup(arguments) => backup::back_up(&arguments, out),
+            Command::Backup(arguments) => back_up::run(&arguments, out),
             Command::Restore(arguments) => backup::restore(arguments, out),
             Command::Recover(arguments) => recover::run(arguments, out),
             Command::Keys(command) => keys::run(command, out),

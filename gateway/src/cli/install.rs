@@ -93,7 +93,7 @@ fn start(
     out: &Output,
 ) -> Result<(), SetupError> {
     if let Some(destination) = destination {
-        service.set_up_backup(account, destination, BackupFiles::are_in(Path::new(destination)))?;
+        service.set_up_backup(account, destination, data, BackupFiles::are_in(Path::new(destination)))?;
     }
     let unit = service.unit();
     let is_ready = service.start()?;

@@ -23,6 +23,7 @@ mod alerts;
 mod apply;
 mod approve;
 mod audit;
+mod back_up;
 mod backup;
 mod card;
 mod choose;

@@ -170,8 +170,12 @@ fn safety(status: &Status, flags: &str) -> Vec<String> {
         ),
         None => format!("this node knows of no backup\n  to take one: waybill backup DEST{flags}"),
     };
+    let missed = status.last_backup_run.as_ref().filter(|run| !run.reason.is_empty());
     [format!("the loss of one disk would cost {cost}"), backup]
         .into_iter()
+        .chain(
+            missed.map(|run| format!("the last run, at {}: {}: {}", run.time, run.result.to_uppercase(), run.reason)),
+        )
         .chain(status.system_ledger.clone())
         .collect()
 }

@@ -206,7 +206,9 @@ impl GlobalLedger {
         // Keep blocks that every node is meant to get until they have been shared. A ledger is not necessarily private
         // just because the other nodes do not know it yet: Raft may be behind.
         let may_be_private = !self.is_known_to_all(ledger) && may_be_shared_from_a_cut(terms);
-        let is_awaited = !may_be_private && self.visibility(ledger) == Visibility::Network;
+        // A successor has a deleted topic's blocks from its backup, and no replica that would ever share them.
+        let stays_unshared = row.shared().height == 0 && self.system().is_deleted(ledger.topic);
+        let is_awaited = !may_be_private && !stays_unshared && self.visibility(ledger) == Visibility::Network;
         let last = if is_awaited { row.shared().height } else { row.tip.height };
         if last <= row.cut.height {
             return Ok(None);

@@ -7,35 +7,36 @@ use crate::keys::{self, BLOCK, GLOBAL};
 use waybill_types::txn::TxnId;
 use waybill_types::{Codec, Epoch, Height, LedgerId, Offset, OrgId, TopicId};
 
-/// The first byte of each kind of key. All are at least [`GLOBAL`] and below the organisation ledger's.
+/// The first byte of each kind of key. All are at least [`GLOBAL`] and below the organisation ledger's. A new kind that
+/// outlasts a cut belongs in [`before_cut`](super::before_cut) too, or backups lack it.
 const NETWORK: u8 = GLOBAL;
 pub(crate) const APPLIED: u8 = GLOBAL + 1;
 const REJECTED_ELSEWHERE: u8 = GLOBAL + 2;
 pub(crate) const LEDGER: u8 = GLOBAL + 3;
 pub(crate) const CERTIFICATE: u8 = GLOBAL + 5;
-const HASHES: u8 = GLOBAL + 6;
-const BLOCK_OF_LEAF: u8 = GLOBAL + 7;
+pub(super) const HASHES: u8 = GLOBAL + 6;
+pub(super) const BLOCK_OF_LEAF: u8 = GLOBAL + 7;
 pub(crate) const TOPIC: u8 = GLOBAL + 8;
-const SENT: u8 = GLOBAL + 9;
-const DELIVERED: u8 = GLOBAL + 10;
+pub(super) const SENT: u8 = GLOBAL + 9;
+pub(super) const DELIVERED: u8 = GLOBAL + 10;
 pub(super) const EQUIVOCATION: u8 = GLOBAL + 11;
 pub(super) const EPOCH: u8 = GLOBAL + 12;
-const HEADER: u8 = GLOBAL + 13;
+pub(super) const HEADER: u8 = GLOBAL + 13;
 const SUCCESSION: u8 = GLOBAL + 14;
 pub(crate) const CUT: u8 = keys::REWRITTEN + 1;
-const GAP: u8 = GLOBAL + 17;
-const OWN: u8 = GLOBAL + 18;
-const EXCERPT: u8 = GLOBAL + 19;
-const TXN_END: u8 = GLOBAL + 20;
-const OWN_TXN: u8 = GLOBAL + 21;
+pub(super) const GAP: u8 = GLOBAL + 17;
+pub(super) const OWN: u8 = GLOBAL + 18;
+pub(super) const EXCERPT: u8 = GLOBAL + 19;
+pub(super) const TXN_END: u8 = GLOBAL + 20;
+pub(super) const OWN_TXN: u8 = GLOBAL + 21;
 pub(crate) const HOME_TOPIC: u8 = GLOBAL + 22;
 pub(crate) const COUNTERSIGNED: u8 = GLOBAL + 27;
 pub(super) const EXCESS: u8 = GLOBAL + 28;
 pub(super) const WRITERS: u8 = GLOBAL + 29;
-const HEARD: u8 = GLOBAL + 30;
+pub(super) const HEARD: u8 = GLOBAL + 30;
 pub(crate) const EXTRACT_LEAF: u8 = GLOBAL + 31;
 pub(crate) const ATTESTATION: u8 = GLOBAL + 32;
-const FORGOTTEN: u8 = GLOBAL + 33;
+pub(super) const FORGOTTEN: u8 = GLOBAL + 33;
 pub(crate) const DECISIONS: u8 = GLOBAL + 40;
 
 /// A key of the global ledger. Except for the first four kinds, a row is written once and stays unchanged until its

@@ -26,6 +26,7 @@
 //! [forget](GlobalLedger::forget) the evidence that the cut has kept.
 
 mod anchor;
+mod before_cut;
 mod command;
 mod countersigned;
 mod cut;
@@ -57,6 +58,7 @@ mod system_leaves;
 mod view;
 mod walk;
 
+pub use before_cut::{CopiedRow, ImportBeforeCut, RowsBeforeCut};
 pub use command::{
     ANCHOR_BYTES_MAX, Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Headers, Reason, Rejected, Skip, Succession,
 };
@@ -147,7 +149,7 @@ impl From<ReadError> for StoreError {
 
 impl StoreError {
     /// The error for a block or certificate that should be stored but is missing.
-    fn missing(ledger: LedgerId, height: Height) -> Self {
+    pub fn missing(ledger: LedgerId, height: Height) -> Self {
         StoreError::Corrupt { what: format!("{ledger} at {height}"), error: DecodeError::Invalid("it is missing") }
     }
 }

@@ -63,6 +63,8 @@ fn has_cause(alert: &Alert, organisation: &str, history: &History) -> bool {
         "lost-payload" => {
             lapses.any(|lapse| lapse.cause == Cause::LostDisk) && topics.any(|log| log.has_lost_access(organisation))
         }
+        // A run repeats a backup that is incomplete while batches are rewritten, and takes none while years pass.
+        "backup-failed" | "backup-overdue" => true,
         // A pull may be under way when access ends.
         "denied-pull" => topics.any(|log| log.has_revocations()),
         RECEIPT_LOST => topics.any(|log| log.is_deleted),

@@ -57,6 +57,24 @@ fn the_backups_of_release_0_4_restore() {
 }
 
 #[test]
+fn a_backup_over_one_of_release_0_4_restores() {
+    let _turn = turn::take();
+    let (mut companies, known) = unpack();
+    upgrade(&mut companies);
+    for name in Companies::NAMES {
+        let machine = companies.of_mut(name);
+        let drill = "restore backup --root node/root --check";
+        assert!(machine.says(drill).contains("An earlier release wrote this backup"), "{name}");
+        machine.says("backup backup");
+        assert!(!machine.says(drill).contains("An earlier release"), "{name}");
+        let said = companies.restore(name);
+        assert!(!said.contains("LOST") && !said.contains("NOT taken"), "{name}: {said}");
+    }
+    known.expect_all(&companies);
+    known.expect_receipts(&companies);
+}
+
+#[test]
 #[ignore = "needs git and the repository's history; slow: builds earlier releases"]
 fn hidden_members_and_their_core_upgrade_from_0_4_on_different_days() {
     upgrade_on_different_days(release::FOURTH, "format-4", go_on);

@@ -9,7 +9,7 @@ use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 use waybill_ledger::genesis::Genesis;
-use waybill_ledger::global::{Anchor, GlobalLedger};
+use waybill_ledger::global::{Anchor, GlobalLedger, ImportBeforeCut};
 use waybill_ledger::partition::{Cut, Partition, Reader};
 use waybill_ledger::rebuild;
 use waybill_storage::archive::Archive;
@@ -81,12 +81,23 @@ impl Seeding {
         Ok(GlobalLedger::import_extract(&self.archive, exported)?)
     }
 
+    /// Begins to give the global ledger its rows before a ledger's cut at `height`, unless its copy of the ledger
+    /// reaches that far. The global ledger must not be open.
+    pub fn import_before_cut(&self, ledger: LedgerId, height: Height) -> Result<Option<ImportBeforeCut>, Failure> {
+        Ok(ImportBeforeCut::begin(&self.archive, ledger, height)?)
+    }
+
+    /// Opens the archive's global ledger.
+    pub fn global(&self, genesis: &Genesis) -> Result<GlobalLedger, Failure> {
+        Ok(GlobalLedger::open(self.archive.clone(), Arc::new(genesis.clone()))?)
+    }
+
     /// Opens the archive's global ledger if it is based on a hidden member's extract.
     pub fn extract(&self, genesis: &Genesis) -> Result<Option<GlobalLedger>, Failure> {
         if !GlobalLedger::has_stored_extract(&self.archive)? {
             return Ok(None);
         }
-        Ok(Some(GlobalLedger::open(self.archive.clone(), Arc::new(genesis.clone()))?).filter(GlobalLedger::has_extract))
+        Ok(Some(self.global(genesis)?).filter(GlobalLedger::has_extract))
     }
 
     /// Rewinds a ledger so that `last` is its last block. The ledger must not be open.
@@ -120,6 +131,19 @@ impl Seeded {
     /// A reader of the ledger, as far as it has been seeded.
     pub fn reader(&self) -> &Reader {
         &self.reader
+    }
+
+    /// Feeds the global ledger with this ledger's blocks, for as long as it accepts them. It accepts none of a private
+    /// topic, or after a cut that it lacks. The node feeds those once it runs.
+    pub fn feed(&self, global: &GlobalLedger) -> Result<(), Failure> {
+        let ledger = self.reader.ledger();
+        let newest = self.reader.latest_certificate().map_or(0, |certificate| certificate.checkpoint.height);
+        let mut fed = global.whole_height(ledger);
+        while (self.reader.skipped_height()..newest).contains(&fed) {
+            let Ok(height) = global.feed(&next_range(&self.reader, fed, newest)?)? else { break };
+            fed = height;
+        }
+        Ok(())
     }
 
     /// Executes the parts of these stretches that the ledger lacks, and writes them to the archive. Fails if the result

@@ -1,8 +1,10 @@
 //! This module serves the routes behind `waybill backup` and `waybill restore --confirm`.
 
-use crate::dispatch::{AdminCommand, Applying, Authorised, Call, CommandError, Encoded, Request};
+use crate::dispatch::query::pairs;
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, CommandError, Encoded, Question, Request};
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
+use axum::http::StatusCode;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
@@ -13,12 +15,14 @@ use tokio::sync::mpsc;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_node::backup::{
-    BackupRequest, BeginError, Completed, REQUEST_BYTES_MAX, Reopening, ReopeningError, Run, describe_grant,
+    BackupRequest, BeginError, REQUEST_BYTES_MAX, Reopening, ReopeningError, Run, Written, describe_grant,
 };
-use waybill_types::{Codec, plural};
+use waybill_types::{Codec, Height, plural};
 
 /// The query that leaves partners' batches out of a backup.
 const WITHOUT_RECEIVED: &str = "without-received";
+/// The query that names a backup's folder or bucket.
+const DESTINATION: &str = "destination";
 
 /// Starts a backup. The answer is a stream of [`Frame`](waybill_node::backup::Frame)s, whose pieces only the
 /// organisation's root can read.
@@ -27,11 +31,14 @@ pub struct TakeBackup<'a> {
     pub request: &'a BackupRequest,
     /// Whether partners' batches are left out.
     pub without_received: bool,
+    /// The folder or bucket. `None` for a node of release 0.4, which would refuse it.
+    pub destination: Option<&'a str>,
 }
 
 impl Request for TakeBackup<'_> {
     fn encode(&self) -> Encoded {
-        Encoded::of::<Self>().flag(WITHOUT_RECEIVED, self.without_received).body(self.request.to_bytes())
+        let request = Encoded::of::<Self>().flag(WITHOUT_RECEIVED, self.without_received);
+        request.optional(DESTINATION, self.destination).body(self.request.to_bytes())
     }
 }
 
@@ -40,17 +47,63 @@ impl Request for TakeBackup<'_> {
 pub(super) struct BeginBackup {
     request: BackupRequest,
     has_received: bool,
+    destination: Option<String>,
     /// The channel to the response's body.
     frames: mpsc::Sender<Bytes>,
 }
 
-/// What `waybill backup` tells the node once a run is complete.
+/// Asks what the node knows of a destination, before a run.
+pub struct AboutDestination {
+    /// The folder or bucket.
+    pub destination: String,
+}
+
+impl Request for AboutDestination {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().query(DESTINATION, &self.destination)
+    }
+}
+
+impl Question for AboutDestination {
+    type Answer = KnownDestination;
+}
+
+/// What a node knows of a destination.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct KnownDestination {
+    /// The moment that its last backup there shows, in milliseconds since 1970. `None` if it knows of none.
+    pub time_ms: Option<u64>,
+    /// Where the folder's file system was mounted then, if that is known.
+    pub mount: Option<String>,
+    /// Why the destination needs a run now, if it does.
+    pub due: Option<String>,
+}
+
+/// What `waybill backup` tells the node once it has written a backup. Release 0.4 sends only the first two fields.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BackedUp {
     /// The point in time that the backup captures, in milliseconds since 1970.
     pub time_ms: u64,
     /// The folder or bucket that holds the backup.
     pub destination: String,
+    /// Where the folder's file system is mounted.
+    #[serde(default)]
+    pub mount: Option<String>,
+    /// How far the backup has the system ledger.
+    #[serde(default)]
+    pub system_height: Height,
+    /// What the backup lacks, if anything.
+    #[serde(default)]
+    pub lacking: Option<String>,
+}
+
+/// What `waybill backup` tells the node when a run has failed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BackupFailed {
+    /// The folder or bucket that the run was given.
+    pub destination: String,
+    /// The command's error.
+    pub reason: String,
 }
 
 impl Request for BackedUp {
@@ -60,10 +113,10 @@ impl Request for BackedUp {
 }
 
 impl BackedUp {
-    const BYTES_MAX: usize = 8 << 10;
+    const BYTES_MAX: usize = 16 << 10;
 }
 
-/// Why a complete backup was not noted.
+/// Why the result of a run was not noted.
 #[derive(Debug, thiserror::Error)]
 pub enum BackedUpError {
     /// The note could not be written to disk.
@@ -93,17 +146,27 @@ pub enum ConfirmingError {
 }
 
 pub(super) async fn send(mut call: Call) -> Reply {
-    let has_received = match call.query() {
-        "" => true,
-        WITHOUT_RECEIVED => false,
-        other => return Err(Refused::bad_request(format!("{other}: unknown parameter; use {WITHOUT_RECEIVED}"))),
-    };
+    let mut has_received = true;
+    let mut destination = None;
+    for (name, value) in pairs(call.query()) {
+        match name {
+            WITHOUT_RECEIVED => has_received = false,
+            DESTINATION => destination = Some(value.into_owned()),
+            other => {
+                let advice = format!("{other}: unknown parameter; use {WITHOUT_RECEIVED} or {DESTINATION}");
+                return Err(Refused::bad_request(advice));
+            }
+        }
+    }
     let request =
         BackupRequest::from_bytes(&call.read(REQUEST_BYTES_MAX, "the destination's index is too long").await?);
     let request =
         request.map_err(|error| Refused::bad_request(format!("not a request from `waybill backup`: {error}")))?;
     let (frames, mut body) = mpsc::channel(1);
-    let run = call.run(BeginBackup { request, has_received, frames }).await.map_err(CommandError::into_conflict)?;
+    let run = call
+        .run(BeginBackup { request, has_received, destination, frames })
+        .await
+        .map_err(CommandError::into_conflict)?;
     let connection = call.connection.clone();
     call.tasks().job("backup", async move {
         run.send().await;
@@ -112,6 +175,16 @@ pub(super) async fn send(mut call: Call) -> Reply {
     });
     let body = stream::poll_fn(move |context| body.poll_recv(context)).map(Ok::<_, Infallible>);
     typed("application/octet-stream", Body::from_stream(body))
+}
+
+pub(super) async fn tell(call: Call) -> Result<KnownDestination, Refused> {
+    let named = pairs(call.query()).find(|(name, _)| *name == DESTINATION);
+    let (_, destination) = named.ok_or_else(|| Refused::bad_request(format!("name the {DESTINATION}")))?;
+    let results = &call.broker.backups.results;
+    let due = results.why_due(&destination);
+    let due = due.map_err(|error| Refused(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+    let (time_ms, mount) = results.of(&destination).written.map(|it| (it.time_ms, it.mount)).unzip();
+    Ok(KnownDestination { time_ms, mount: mount.flatten(), due: due.map(|due| due.to_string()) })
 }
 
 pub(super) async fn note(mut call: Call) -> Reply {
@@ -129,7 +202,9 @@ impl AdminCommand for BeginBackup {
     }
 
     fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<BeginError, Run> {
-        Box::pin(async move { broker.backups.begin(self.request, self.has_received, self.frames).await })
+        Box::pin(
+            async move { broker.backups.begin(self.request, self.has_received, self.destination, self.frames).await },
+        )
     }
 }
 
@@ -142,9 +217,25 @@ impl AdminCommand for BackedUp {
     }
 
     fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
-        let BackedUp { time_ms, destination } = self;
+        let BackedUp { time_ms, destination, mount, system_height, lacking } = self;
         Box::pin(async move {
-            broker.last_backup.set(Completed { time_ms, destination }).await?;
+            broker.backups.results.note_backup(destination, Written { time_ms, mount, system_height }, lacking).await?;
+            Ok("noted".into())
+        })
+    }
+}
+
+impl AdminCommand for BackupFailed {
+    type Done = String;
+    type Error = BackedUpError;
+
+    fn change(&self, broker: &Broker) -> Option<Change> {
+        Some(Change::new("node", "note-failed-backup", broker.ledgers.node.to_string()))
+    }
+
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
+        Box::pin(async move {
+            broker.backups.results.note_failure(self.destination, self.reason).await?;
             Ok("noted".into())
         })
     }

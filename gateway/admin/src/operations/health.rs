@@ -57,6 +57,7 @@ pub(super) async fn status(call: Call) -> Result<Status, Refused> {
             disk_loss: None,
             system_ledger: None,
             last_backup: None,
+            last_backup_run: None,
             ..status
         }
     })

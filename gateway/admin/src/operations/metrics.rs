@@ -13,6 +13,7 @@ use strum::VariantArray;
 use waybill_broker::broker::Broker;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_links::About;
+use waybill_node::backup::Outcome;
 use waybill_node::health::{self, Kind, Unwritable};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::reconcile::Status;
@@ -44,6 +45,7 @@ pub(crate) async fn run_upkeep(recorded: PrometheusHandle) {
 fn page(broker: &Broker, recorded: &PrometheusHandle) -> String {
     let mut page = Page::new(&recorded.render());
     readiness(&mut page, broker);
+    backups(&mut page, broker);
     peers(&mut page, &broker.ledgers);
     replicas(&mut page, broker);
     unwritable(&mut page, broker);
@@ -73,6 +75,19 @@ fn readiness(page: &mut Page, broker: &Broker) {
         }
         if let Some(left) = copying.map_or(Some(0), |copying| copying.offsets_left) {
             page.metric("waybill_copying_offsets_left").add(&[], left);
+        }
+    }
+}
+
+fn backups(page: &mut Page, broker: &Broker) {
+    let results = &broker.backups.results;
+    if let Some(last) = results.last_backup.get() {
+        page.metric("waybill_backup_age_seconds").add(&[], broker.ledgers.now_ms().saturating_sub(last.time_ms) / 1000);
+    }
+    if let Some(run) = results.last_run() {
+        let mut result = page.metric("waybill_backup_result");
+        for outcome in Outcome::VARIANTS {
+            result.add(&[("result", outcome)], u8::from(*outcome == run.outcome));
         }
     }
 }

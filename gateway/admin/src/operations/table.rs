@@ -169,6 +169,8 @@ table! {
     backups::TakeBackup<'_> => post("/v1/backup", BACK_UP).awaiting(Countersignature), raw(backups::send);
     backups::BeginBackup => part_of::<backups::TakeBackup>();
     backups::BackedUp => post("/v1/backed-up", BACK_UP), raw(backups::note);
+    backups::AboutDestination => get("/v1/backed-up", BACK_UP), json(backups::tell);
+    backups::BackupFailed => post("/v1/backup-failures", BACK_UP), command;
     backups::Confirming => post("/v1/restored", SuperUser("confirm a restore")), command;
     recovery::Recovering => post("/v1/recovery", SuperUser("recover a node")), command;
     takeovers::PlanFounding => get("/v1/founding", TAKE_OVER), json(takeovers::plan_founding);

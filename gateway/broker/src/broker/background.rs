@@ -38,7 +38,10 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     controller::start(&ledgers.consensus, payload_work, tasks);
     if let Some(kept) = cutting::Retention::of(settings.ledger_retention, settings.evidence_retention) {
         let limit = settings.events.enabled.then_some(events::cut_limit_ms as cutting::CutLimit);
-        tasks.restarting("cutting", node(), move |node| cutting::run(node, connector.clone(), kept, limit));
+        let state = (node(), broker.backups.cut_pause.clone());
+        tasks.restarting("cutting", state, move |(node, pause)| {
+            cutting::run(node, connector.clone(), kept, limit, pause)
+        });
     }
     let check_every = settings.retention_check_interval;
     let policy = settings.load_policy;
@@ -98,6 +101,7 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     tasks.restarting_job("arrears", (broker.restore_catch_up.clone(), node()), |(restore_catch_up, node)| {
         restore_catch_up.run(node)
     });
+    tasks.restarting("backup-results", broker.backups.results.clone(), |results| results.run());
     tasks.restarting("holds", ledgers.clone(), holds::run);
     tasks.restarting("feeds", broker.clone(), |it| waybill_node::feeds::run(it.ledgers.clone(), it.health.clone()));
     tasks.restarting("last-seen", (broker.last_seen.clone(), node()), |(seen, node)| seen.run(node));

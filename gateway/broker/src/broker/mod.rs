@@ -32,7 +32,7 @@ use waybill_identity::{Directory, Identity};
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::roster::Roster;
 use waybill_links::Limits as LinkLimits;
-use waybill_node::backup::{Backups, LastBackup, RestoreCatchUp};
+use waybill_node::backup::{Backups, RestoreCatchUp};
 use waybill_node::branches::{self, Branches, Follower};
 use waybill_node::contracts::payloads::Checker;
 use waybill_node::delivery::dial_back;
@@ -169,10 +169,8 @@ pub struct Broker {
     pub connector: Option<Arc<Connector>>,
     /// Makes the stores agree with the ledgers. `None` without a connector in this process.
     pub reconciler: Option<Arc<Reconciler>>,
-    /// Takes backups.
+    /// Takes backups, and knows their results.
     pub backups: Backups,
-    /// When and where the node was last backed up.
-    pub last_backup: LastBackup,
     /// When each partner was last connected.
     pub last_seen: Arc<LastSeen>,
     /// Follows takeovers that have left out blocks of this node.
@@ -352,7 +350,6 @@ impl Broker {
                 files,
                 dir.clone(),
             ),
-            last_backup: LastBackup::open(&dir),
             last_seen: Arc::new(LastSeen::open(&dir)),
             branches: Follower::start(
                 branches,

@@ -1,13 +1,10 @@
-//! Updates a backup's copy of one ledger's blocks, and of the countersignatures that receipts need.
+//! Updates a backup's copy of one replica's blocks.
 
 use super::format::{Blocks, Chain, Evidence, LastBlock};
 use super::partition::{Copier, PIECE_BYTES, SMALL_PIECE_BYTES};
 use super::run::Failure;
 use waybill_consensus::node::Stretch;
 use waybill_types::Height;
-
-/// How many countersigned checkpoints go into one piece. Each takes a few hundred bytes.
-const COUNTERSIGNED_PER_PIECE: usize = 16_384;
 
 impl Copier<'_> {
     /// Drops the ledger from the backup if the backup's blocks are a branch that this node has left, so that it is
@@ -28,7 +25,7 @@ impl Copier<'_> {
 
     pub(super) fn forget_chain(&mut self) {
         self.out.index.ledgers.entry(self.replica.ledger).or_default().chain = None;
-        self.out.index.evidence.remove(&self.replica.ledger);
+        self.evidence().last = None;
     }
 
     /// Copies the ledger's new blocks into the backup, up to the height `certified`.
@@ -70,7 +67,7 @@ impl Copier<'_> {
             self.note_chain(&chain)?;
             self.out.note_progress().await?;
             if last >= certified {
-                return self.copy_countersignatures(&chain).await;
+                return Ok(());
             }
         }
     }
@@ -83,27 +80,6 @@ impl Copier<'_> {
             let epoch = reader.membership_at(height).epoch;
             self.evidence().last = Some(LastBlock { height, epoch, head: header.hash() });
         }
-        Ok(())
-    }
-
-    /// Copies the new countersignatures. They have pieces of their own, because they arrive after their blocks.
-    async fn copy_countersignatures(&mut self, chain: &Chain) -> Result<(), Failure> {
-        let global = self.node.global();
-        let ledger = self.replica.ledger;
-        let cut = chain.cut.map_or(0, |cut| cut.last);
-        let mut pieces = self.evidence().countersignatures.clone();
-        pieces.truncate(pieces.iter().take_while(|it| !self.unusable.contains(&it.piece.digest)).count());
-        pieces.retain(|it| it.last > cut);
-        let after = |pieces: &[Blocks]| pieces.last().map_or(cut, |it| it.last) + 1..=chain.height();
-        if !global.countersigned_within(ledger, after(&pieces), 1)?.is_empty() {
-            pieces.pop_if(|last| last.piece.size_bytes < SMALL_PIECE_BYTES);
-        }
-        loop {
-            let records = global.countersigned_within(ledger, after(&pieces), COUNTERSIGNED_PER_PIECE)?;
-            let Some(last) = records.last().map(|record| record.certificate.checkpoint.height) else { break };
-            pieces.push(Blocks { piece: self.out.piece(records).await?, last });
-        }
-        self.evidence().countersignatures = pieces;
         Ok(())
     }
 

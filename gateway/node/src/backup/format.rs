@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use waybill_consensus::node::Statement;
 use waybill_identity::Identity;
+use waybill_types::codec::{DecodeError, Reader};
 use waybill_types::digest::Hasher;
 use waybill_types::{
     ClusterId, Codec, Digest, Epoch, Height, LedgerId, Member, Membership, NetworkChange, NetworkId, NodeId, Offset,
@@ -17,8 +18,9 @@ use waybill_types::{
 pub const REQUEST_BYTES_MAX: usize = 256 << 20;
 
 const MAGIC: &[u8] = b"waybill-backup\n";
-/// The version of the index format. Version 1, which release 0.3 wrote, ends before [`Index::statement`].
-const VERSION: u8 = 2;
+/// The version of the index format. Version 1, which release 0.3 wrote, ends before [`Index::statement`]. In version 2,
+/// which release 0.4 wrote, each [`Evidence`] ends after its countersignatures.
+const VERSION: u8 = 3;
 
 /// An encrypted file of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +63,7 @@ pub struct Index {
     /// The partners' batches that the organisation has signed for. The chains of their ledgers are in `ledgers`. Empty
     /// in version 1.
     pub received: BTreeMap<LedgerId, Kept>,
-    /// The last block and the countersignatures of each chain. Empty in version 1.
+    /// What receipts, audits and statements need besides the chains. Empty in version 1.
     pub evidence: BTreeMap<LedgerId, Evidence>,
 }
 codec_struct!(Index {
@@ -147,15 +149,70 @@ impl Chain {
     }
 }
 
-/// What belongs to a [`Chain`] besides its blocks.
+/// What a backup has of the node's global ledger about one ledger, apart from what follows from its [`Chain`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Evidence {
     /// The chain's last block, unless that block has been cut off.
     pub last: Option<LastBlock>,
     /// Pieces that each hold a list of [`Countersigned`](waybill_ledger::witness::Countersigned) checkpoints, in order.
     pub countersignatures: Vec<Blocks>,
+    /// The hash of the checkpoints in the last of those pieces, which further witnesses may still countersign.
+    pub last_countersigned: Option<Digest>,
+    /// What the node has kept of the blocks that it has cut off.
+    pub before_cut: Option<BeforeCut>,
+    /// The blocks that the chain lacks. Without a chain, those are all blocks after the cut.
+    pub unchained: Option<Unchained>,
 }
-codec_struct!(Evidence { last, countersignatures });
+codec_struct!(Evidence { last, countersignatures, last_countersigned, before_cut, unchained });
+
+impl Evidence {
+    fn pieces(&self) -> impl Iterator<Item = Piece> {
+        let blocks = self.countersignatures.iter().chain(self.unchained.iter().flat_map(|it| &it.blocks));
+        let rows = self.before_cut.iter().flat_map(|it| &it.rows);
+        blocks.map(|blocks| blocks.piece).chain(rows.map(|rows| rows.piece))
+    }
+}
+
+/// The rows that the global ledger has of a ledger before its cut.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BeforeCut {
+    /// The height of the last block that the cut replaces.
+    pub height: Height,
+    /// See [`RowsBeforeCut::version`](waybill_ledger::global::RowsBeforeCut::version).
+    pub version: Digest,
+    /// The pieces with the rows, in the order in which a restore writes them.
+    pub rows: Vec<Rows>,
+}
+codec_struct!(BeforeCut { height, version, rows });
+
+/// A piece that holds a list of [`CopiedRow`](waybill_ledger::global::CopiedRow)s.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rows {
+    /// The file that holds the list.
+    pub piece: Piece,
+    /// The hash of the list, by which a later run finds out that it need not write the same rows again.
+    pub fingerprint: Digest,
+}
+codec_struct!(Rows { piece, fingerprint });
+
+/// Consecutive blocks from the global ledger. A restore gives them to no replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unchained {
+    /// The height before the first block.
+    pub after: Height,
+    /// The pieces with the blocks, in order.
+    pub blocks: Vec<Blocks>,
+    /// The hash of the last block's header.
+    pub head: Digest,
+}
+codec_struct!(Unchained { after, blocks, head });
+
+impl Unchained {
+    /// Returns the height of the last block.
+    pub fn height(&self) -> Height {
+        self.blocks.last().map_or(self.after, |blocks| blocks.last)
+    }
+}
 
 /// Identifies the end of a chain, so that a later run can tell whether the ledger still continues it. That fails once
 /// the node has left a branch.
@@ -199,8 +256,33 @@ impl Index {
             let blocks = kept.chain.iter().flat_map(Chain::pieces).map(|blocks| blocks.piece);
             kept.batches.iter().map(|batches| batches.piece).chain(blocks)
         });
-        let countersignatures = self.evidence.values().flat_map(|it| &it.countersignatures).map(|blocks| blocks.piece);
-        self.state.into_iter().chain(of_ledgers).chain(countersignatures)
+        self.state.into_iter().chain(of_ledgers).chain(self.evidence.values().flat_map(Evidence::pieces))
+    }
+
+    /// Returns the chain of a ledger, if the backup has one.
+    pub fn chain(&self, ledger: LedgerId) -> Option<&Chain> {
+        self.ledgers.get(&ledger)?.chain.as_ref()
+    }
+
+    /// Decodes an index of version 2.
+    fn from_version_2(bytes: Bytes) -> Result<Self, DecodeError> {
+        let input = &mut Reader::new(bytes);
+        let evidence =
+            |(ledger, (last, countersignatures))| (ledger, Evidence { last, countersignatures, ..Evidence::default() });
+        let index = Index {
+            network: Codec::decode(input)?,
+            org: Codec::decode(input)?,
+            node: Codec::decode(input)?,
+            root: Codec::decode(input)?,
+            time_ms: Codec::decode(input)?,
+            state: Codec::decode(input)?,
+            ledgers: Codec::decode(input)?,
+            statement: Codec::decode(input)?,
+            organisation_entries: Codec::decode(input)?,
+            received: Codec::decode(input)?,
+            evidence: EvidenceOfVersion2::decode(input)?.into_iter().map(evidence).collect(),
+        };
+        input.finish().map(|()| index)
     }
 
     /// Removes from the index every ledger for which `is_kept` is false.
@@ -224,6 +306,8 @@ impl Index {
         file.into()
     }
 }
+
+type EvidenceOfVersion2 = BTreeMap<LedgerId, (Option<LastBlock>, Vec<Blocks>)>;
 
 fn preimage(content: &[u8]) -> Vec<u8> {
     [&b"waybill-backup-index-v1\0"[..], &Hasher::digest(b"waybill-backup-index-v1", content).0].concat()
@@ -268,11 +352,12 @@ impl Signed {
             return Err(IndexError::Damaged);
         }
         let index = match *version {
-            1 => [index, &later_fields()].concat().into(),
-            VERSION => file.slice_ref(index),
+            1 => Index::from_version_2([index, &later_fields()].concat().into()),
+            2 => Index::from_version_2(file.slice_ref(index)),
+            VERSION => Index::from_bytes(&file.slice_ref(index)),
             _ => return Err(IndexError::Later),
         };
-        let index = Index::from_bytes(&index).map_err(|_| IndexError::Damaged)?;
+        let index = index.map_err(|_| IndexError::Damaged)?;
         Ok(Signed { signer: Member { node: index.node, org: index.org.clone(), key }, index })
     }
 }
@@ -328,7 +413,7 @@ impl Frame {
     }
 
     /// Removes the first frame from the buffer. Returns `None` until the whole frame has arrived.
-    pub fn take(received: &mut bytes::BytesMut) -> Result<Option<Self>, waybill_types::DecodeError> {
+    pub fn take(received: &mut bytes::BytesMut) -> Result<Option<Self>, DecodeError> {
         let Some(length) = received.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) else {
             return Ok(None);
         };
@@ -377,6 +462,21 @@ mod tests {
             Piece::of(&file).digest.to_string(),
             "393d2b7fa7ab14d6a959b4dd1f333f73a6c2cb5524fc5dfe90b5d29a9de8fe88"
         );
+        assert_eq!(Signed::open(&file).unwrap().index, index);
+    }
+
+    #[test]
+    fn an_index_of_version_2_has_only_the_first_fields_of_its_evidence() {
+        let (mut index, _) = signed();
+        let countersignatures = vec![Blocks { piece: Piece::of(b"countersigned"), last: 7 }];
+        let last = Some(LastBlock { height: 7, epoch: 1, head: Digest([4; 32]) });
+        let evidence: EvidenceOfVersion2 = [(LedgerId::SYSTEM, (last, countersignatures.clone()))].into();
+        let encoded = index.to_bytes();
+        let others = &encoded[..encoded.len() - index.evidence.to_bytes().len()];
+        let pair = Ed25519KeyPair::from_seed_unchecked(&[3; 32]).unwrap();
+        let content = [MAGIC, &[2], pair.public_key().as_ref(), others, &evidence.to_bytes()].concat();
+        let file = Bytes::from([&content, pair.sign(&preimage(&content)).as_ref()].concat());
+        index.evidence.insert(LedgerId::SYSTEM, Evidence { last, countersignatures, ..Evidence::default() });
         assert_eq!(Signed::open(&file).unwrap().index, index);
     }
 

@@ -8,6 +8,9 @@ use waybill_consensus::node::SmallFile;
 use waybill_storage::fault::Fault;
 use waybill_types::codec_struct;
 
+/// The age beyond which a node's last backup is overdue. A daily one may have failed once by then.
+pub const BACKUP_AGE_MS_MAX: u64 = 2 * 24 * 60 * 60 * 1000;
+
 /// A finished run.
 #[derive(Clone, Debug)]
 pub struct Completed {

@@ -10,27 +10,35 @@
 //! | `run` | one run: which backup it continues, and the moment that it captures |
 //! | `partition` | which of a ledger's pieces can stay, and writing the new ones |
 //! | `selection` | which batches a backup should have, and which version of each payload |
-//! | `chain` | the pieces that hold a ledger's blocks and countersignatures |
+//! | `chain` | the pieces that hold a replica's blocks |
+//! | `evidence` | the pieces with all else that receipts, audits and statements need |
 //! | `last` | when and where the node was last backed up |
+//! | `results` | what the last run has come to in each destination, and the alerts about that |
+//! | `schedule` | when a destination needs a run besides the nightly one |
 //! | `catch_up` | what a successor must catch up on before it serves partners or hands out received batches |
 
 mod catch_up;
 mod chain;
+mod evidence;
 mod format;
 mod last;
 mod partition;
 mod reopening;
+mod results;
 mod run;
+mod schedule;
 mod selection;
 
 pub use catch_up::{INHERITED_BACKUP_FILE, RestoreCatchUp, RestoreState, may_have_sent, takeovers_since};
 pub use format::{
-    BackupRequest, Batches, Blocks, Chain, Evidence, Frame, Index, IndexError, Kept, Lacking, LastBlock, Piece,
-    REQUEST_BYTES_MAX, Signed, State,
+    BackupRequest, Batches, BeforeCut, Blocks, Chain, Evidence, Frame, Index, IndexError, Kept, Lacking, LastBlock,
+    Piece, REQUEST_BYTES_MAX, Rows, Signed, State, Unchained,
 };
-pub use last::{Completed, LastBackup};
+pub use last::{BACKUP_AGE_MS_MAX, Completed, LastBackup};
 pub use reopening::{Reopening, ReopeningError, describe_grant};
-pub use run::{Backups, BeginError, EXTRACT_FILE, OwnFile, REMOVAL_FILE, Run, S3_KEY_FILE};
+pub use results::{Destination, Ended, Outcome, Results, Written};
+pub use run::{Backups, BeginError, EXTRACT_FILE, LACKING_FILE, OwnFile, REMOVAL_FILE, Run, S3_KEY_FILE};
+pub use schedule::{Due, keeps_system_ledger_alone};
 
 use waybill_ledger::state_machine::SystemState;
 use waybill_types::LedgerId;

@@ -5,15 +5,18 @@
 //! however long the copying takes.
 
 use super::catch_up::RestoreCatchUp;
-use super::format::{BackupRequest, Batches, Frame, Index, IndexError, Lacking, Piece, Signed, State};
+use super::evidence::{self, EvidenceCopier};
+use super::format::{BackupRequest, Batches, Evidence, Frame, Index, IndexError, Lacking, Piece, Signed, State};
 use super::partition::{Copier, Point};
+use super::results::Results;
+use crate::deletion::cutting::CutPause;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
+use tokio::sync::{OwnedMutexGuard, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use waybill_connector::Connector;
 use waybill_connector::backup::RootLock;
@@ -56,6 +59,9 @@ pub const REMOVAL_FILE: &str = "removal";
 /// The name under which a backup has a hidden member's extract of the system ledger.
 pub const EXTRACT_FILE: &str = "extract";
 
+/// The name under which a backup has the list of what it is [`Lacking`]. Release 0.4 and earlier wrote none.
+pub const LACKING_FILE: &str = "lacking";
+
 /// Takes backups of one node, one at a time.
 #[derive(Clone)]
 pub struct Backups {
@@ -66,7 +72,10 @@ pub struct Backups {
     files: Vec<OwnFile>,
     /// The data directory.
     dir: PathBuf,
-    turn: Arc<Mutex<()>>,
+    /// What the runs so far have come to.
+    pub results: Arc<Results>,
+    /// Keeps the node from cutting its ledgers while a run copies them.
+    pub cut_pause: CutPause,
 }
 
 /// A run that has the node's turn: no other run begins until it is dropped.
@@ -153,16 +162,19 @@ impl Backups {
         files: Vec<OwnFile>,
         dir: PathBuf,
     ) -> Self {
-        Backups { node, identity, connector, restore_catch_up, files, dir, turn: Arc::default() }
+        let results = Arc::new(Results::open(node.clone(), &dir));
+        Backups { node, identity, connector, restore_catch_up, files, dir, results, cut_pause: CutPause::default() }
     }
 
     /// Checks a request, and waits for its turn. The run will send its [`Frame`]s to `frames`. Without `has_received`,
     /// it leaves out partners' batches. The caller [waits for the parties' evidence](crate::hurrying::before_reading)
-    /// first, and tells the operator what is missing.
+    /// first, and tells the operator what is missing. The run counts as failed unless the command reports a result for
+    /// `destination`, which a command of release 0.4 does not name.
     pub async fn begin(
         &self,
         BackupRequest { indexes, unusable }: BackupRequest,
         has_received: bool,
+        destination: Option<String>,
         frames: mpsc::Sender<Bytes>,
     ) -> Result<Run, BeginError> {
         let node = &self.node;
@@ -205,8 +217,11 @@ impl Backups {
             }
         }
         let lock = RootLock::new(&root).ok_or(BeginError::UnusableRoot)?;
-        let turn = timeout(TURN_WITHIN, self.turn.clone().lock_owned()).await;
+        let turn = timeout(TURN_WITHIN, self.results.take_turn()).await;
         let _turn = turn.map_err(|_| BeginError::UnderWay)?;
+        if let Some(destination) = destination {
+            self.results.note_beginning(destination).await;
+        }
         let out = Output { index, identity: self.identity.clone(), lock, frames, progress_at: Instant::now() };
         Ok(Run { of: self.clone(), out, has_received, unusable, _turn })
     }
@@ -264,8 +279,10 @@ impl Run {
         if !node.is_hidden() && node.replica(LedgerId::SYSTEM).is_none_or(|system| system.lost_blocks().is_some()) {
             return Err("this node lacks blocks of the system ledger: see `waybill status`".into());
         }
+        let _no_cuts = self.of.cut_pause.hold().await;
         let ends = crate::backup_ends::measure(&node);
         let organisation = node.organisation().snapshot();
+        let global_heights = evidence::note_heights(&node, &mut lacking).await;
         let system = node.global().system();
         self.out.index.organisation_entries = node.organisation_entries();
         let mut replicas = node.replicas();
@@ -278,10 +295,12 @@ impl Run {
         let mut state = self.state(organisation).await?;
         state.files.insert(crate::backup_ends::FILE.into(), waybill_types::Codec::to_bytes(&ends));
 
-        // Remove a ledger only on proof that its topic is gone. A replica may be absent merely because it has not
-        // started yet.
-        self.out.index.retain(|ledger| !system.is_deleted(ledger.topic));
-        self.out.index.received.retain(|ledger, _| self.has_received && !node.has_dropped(ledger.topic));
+        // Remove a ledger's batches and chain only on proof that its topic is gone. A replica may be absent merely
+        // because it has not started yet.
+        self.out.index.ledgers.retain(|ledger, _| !system.is_deleted(ledger.topic));
+        self.out.index.received.retain(|ledger, _| {
+            self.has_received && !system.is_deleted(ledger.topic) && !node.has_dropped(ledger.topic)
+        });
         let running: BTreeSet<_> = replicas.iter().map(|replica| replica.ledger).collect();
         self.remove_erased_of_stopped(&running)?;
         for ledger in self.stopped_with_evidence(&running).await? {
@@ -293,6 +312,9 @@ impl Run {
             let what = self.copy_ledger(replica, point, &mut pauses_left).await?;
             lacking.extend(what.map(|what| Lacking { partition: super::describe(&system, replica.ledger), what }));
         }
+        let copier = EvidenceCopier { node: &node, system: &system, unusable: &self.unusable, out: &mut self.out };
+        copier.copy_all(global_heights, &mut lacking).await?;
+        self.out.index.evidence.retain(|_, evidence| *evidence != Evidence::default());
         for all in [&mut self.out.index.ledgers, &mut self.out.index.received] {
             all.retain(|_, kept| !kept.batches.is_empty() || kept.chain.is_some() || kept.end > 0);
         }
@@ -303,6 +325,7 @@ impl Run {
             return Err(reason.into());
         }
         self.out.index.statement = Some(node.history().statement().await?);
+        state.files.insert(LACKING_FILE.into(), lacking.to_bytes());
         self.out.index.state = Some(self.out.piece(state).await?);
         Ok(Frame::Done { index: self.out.index.sign(&self.out.identity), lacking })
     }
@@ -319,7 +342,12 @@ impl Run {
             }
             // A replica through which we have sent is never retired.
             let is_left_out = !self.has_received && global.last_received(ledger, node.org())?.is_some();
-            if !is_left_out && global.has_evidence_of(ledger, node.org())? {
+            // A stored batch belongs in the backup even if our signature is still owed.
+            let has_copies = self.has_received
+                && self.of.connector.as_ref().is_some_and(|connector| !connector.tally().of(ledger).is_empty());
+            if has_copies || !is_left_out && global.has_evidence_of(ledger, node.org())? {
+                // The next run finds a replica, unless the owner's budget has no room for it.
+                node.keep_replica(ledger);
                 found.push(ledger);
             }
             tokio::task::yield_now().await;

@@ -4,6 +4,7 @@ use crate::unarchived;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 use waybill_connector::store::Disposal;
 use waybill_connector::{Connector, Removal};
@@ -41,6 +42,17 @@ impl Retention {
     }
 }
 
+/// Lets a backup hold up the cutting of ledgers and the removal of evidence, which would change what it is copying.
+#[derive(Clone, Debug, Default)]
+pub struct CutPause(Arc<Mutex<()>>);
+
+impl CutPause {
+    /// Waits for the step that is under way. No other begins until the guard is dropped.
+    pub async fn hold(&self) -> OwnedMutexGuard<()> {
+        self.0.clone().lock_owned().await
+    }
+}
+
 /// Up to which time, in milliseconds since 1970, a ledger may be cut.
 pub type CutLimit = fn(&Node, LedgerId) -> Result<u64, Box<dyn Error + Send + Sync>>;
 
@@ -48,7 +60,13 @@ pub type CutLimit = fn(&Node, LedgerId) -> Result<u64, Box<dyn Error + Send + Sy
 ///
 /// `connector` is the embedded connector, if this process has one. `events_limit` protects the blocks whose events are
 /// not collected yet.
-pub async fn run(node: Node, connector: Option<Arc<Connector>>, retention: Retention, events_limit: Option<CutLimit>) {
+pub async fn run(
+    node: Node,
+    connector: Option<Arc<Connector>>,
+    retention: Retention,
+    events_limit: Option<CutLimit>,
+    pause: CutPause,
+) {
     // Only the organisation's ledger knows whether events are collected, and how far the receipt archives are.
     while node.organisation_barrier(LOOK_EVERY_MIN).await.is_err() {
         tokio::time::sleep(LOOK_EVERY_MIN).await;
@@ -69,11 +87,11 @@ pub async fn run(node: Node, connector: Option<Arc<Connector>>, retention: Reten
             if node.global().deleted_before(ledger) == 0 {
                 continue;
             }
-            if let Err(error) = cut(&node, connector.as_deref(), ledger, cut_ms, events_limit).await {
+            if let Err(error) = cut(&node, connector.as_deref(), ledger, cut_ms, events_limit, &pause).await {
                 tracing::error!(parent: &node.span_of(ledger), %ledger, %error, "a ledger cannot be cut now");
             }
             let Some(time_ms) = forget_ms.map(|it| it.min(unarchived::cut_limit_ms(&node, ledger))) else { continue };
-            if let Err(error) = forget(&node, connector.as_deref(), ledger, time_ms).await {
+            if let Err(error) = forget(&node, connector.as_deref(), ledger, time_ms, &pause).await {
                 tracing::error!(parent: &node.span_of(ledger), %ledger, %error, "old evidence cannot be removed now");
             }
         }
@@ -90,11 +108,13 @@ async fn cut(
     ledger: LedgerId,
     time_ms: u64,
     events_limit: Option<CutLimit>,
+    pause: &CutPause,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let time_ms = events_limit.map_or(Ok(u64::MAX), |limit| limit(node, ledger))?.min(time_ms);
     let time_ms = time_ms.min(unarchived::cut_limit_ms(node, ledger));
     let offset = connector.map_or(Ok(Some(Offset::MAX)), |it| it.progress().removed.read(ledger))?.unwrap_or(0);
     loop {
+        let _no_backup = pause.hold().await;
         let node = node.clone();
         let step = move || node.global().cut(ledger, node.org(), CutLimits { time_ms, offset });
         if !blocking(step).await? {
@@ -109,10 +129,12 @@ async fn forget(
     connector: Option<&Connector>,
     ledger: LedgerId,
     time_ms: u64,
+    pause: &CutPause,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     if let Some(connector) = connector {
         destroy_remains(node, connector, ledger, time_ms).await?;
     }
+    let _no_backup = pause.hold().await;
     let global = node.global().clone();
     Ok(blocking(move || global.forget(ledger, time_ms)).await?)
 }

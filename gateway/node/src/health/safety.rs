@@ -4,6 +4,7 @@ use waybill_consensus::node::Node;
 use waybill_types::LedgerId;
 
 use super::problem::some_of;
+use crate::backup::keeps_system_ledger_alone;
 use crate::newcomers::COPYING_NODES_MIN;
 use waybill_types::plural::count;
 
@@ -43,9 +44,7 @@ pub fn cost_of_a_lost_disk(node: &Node, has_backup: bool) -> String {
 /// backup shows.
 pub fn risk_to_system_ledger(node: &Node, backup_ms: Option<u64>) -> Option<String> {
     let global = node.global();
-    let system = node.global().system();
-    let mut keepers = system.roster().core().flat_map(|org| system.roster().nodes_of(org));
-    if !system.hides_members() || !system.roster().is_core(node.org()) || keepers.any(|it| it.id != node.id()) {
+    if !keeps_system_ledger_alone(node) {
         return None;
     }
     let state = match (backup_ms, global.header(LedgerId::SYSTEM, global.system_version())) {
@@ -57,7 +56,7 @@ pub fn risk_to_system_ledger(node: &Node, backup_ms: Option<u64>) -> Option<Stri
         (Some(_), Ok(_)) => "The last backup has all of it".to_owned(),
     };
     Some(format!(
-        "only this node has the system ledger, since members are hidden: add two more nodes, or back up after every new partner, \
-         topic or grant. {state}"
+        "only this node has the system ledger, since members are hidden: add two more nodes, or run `waybill backup --if-due` \
+         every few minutes, as `waybill install` does. {state}"
     ))
 }

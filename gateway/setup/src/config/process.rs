@@ -97,6 +97,17 @@ pub struct Prepared {
 
 impl ProcessConfig {
     /// `None` if a setting is invalid. `values` records which.
+    /// Reads only the data directory from a node's or connector's configuration, so that no other setting has to be
+    /// valid.
+    pub fn data_dir_in(file: &Path) -> Result<PathBuf, Mistakes> {
+        let mut values = Values::load(file)?;
+        Self::read_data_dir(&mut values, file).ok_or_else(|| values.mistakes())
+    }
+
+    fn read_data_dir(values: &mut Values, file: &Path) -> Option<PathBuf> {
+        values.read("data.dir", "data", |text| Ok::<_, String>(file.parent().unwrap_or(Path::new("")).join(text)))
+    }
+
     pub(super) fn read(values: &mut Values, file: &Path) -> Option<Self> {
         let dir = file.parent().unwrap_or(Path::new("")).to_owned();
         let path = |text: &str| Ok::<_, String>(dir.join(text));
@@ -105,7 +116,7 @@ impl ProcessConfig {
         let root = values.read("root.dir", "", |text| Ok((!text.is_empty()).then(|| dir.join(text))));
         let keys = values.read("keys", "keys", path);
         super::keys::read_command(values);
-        let data_dir = values.read("data.dir", "data", path);
+        let data_dir = Self::read_data_dir(values, file);
         let peer_listener = values.read("peer.listener", "0.0.0.0:9094", address);
         let connector_listener = values.read("connector.listener", "0.0.0.0:9095", address);
         let uses_proxy = ports::uses_proxy(values);

@@ -12,7 +12,7 @@ use waybill_broker::settings::{Review, Weakness};
 use waybill_consensus::wall_ms;
 use waybill_identity::key_file;
 use waybill_ledger::genesis::Agreement;
-use waybill_node::backup::LastBackup;
+use waybill_node::backup::{BACKUP_AGE_MS_MAX, LastBackup};
 use waybill_node::listener::Address;
 use waybill_storage::files::Readers;
 use waybill_storage::text_file;
@@ -22,8 +22,6 @@ use waybill_types::calendar::utc;
 /// Java.
 pub const ADMINISTRATOR_FILES: [&str; 2] = ["admin.properties", "admin-java.properties"];
 
-/// The age at which the last backup counts as a weakness. By then, a daily backup has failed at least once.
-const BACKUP_AGE_MS_MAX: u64 = 2 * 24 * 60 * 60 * 1000;
 const SECURE: &str = "run `waybill secure`, and restart the node";
 
 impl Review for NodeConfig {

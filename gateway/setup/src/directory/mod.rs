@@ -16,10 +16,12 @@
 //! | `further` | Writes the configuration of a node that inherits another node's settings |
 //! | [`securing`], [`administrator`] | Set up TLS, logins, and the first user |
 //! | [`moving`], [`service`] | Install a node as a systemd service |
+//! | `backup_units` | Writes the systemd units of a service's backups |
 //! | `owner` | Lets a command that runs as root work on a service's files |
 //! | `known` | Remembers nodes' directories, so that commands find them without `--dir` |
 
 pub mod administrator;
+mod backup_units;
 mod further;
 mod known;
 pub mod moving;

@@ -1,7 +1,7 @@
-//! Installs a node as a systemd service, with a daily backup.
+//! Installs a node as a systemd service.
 //!
-//! The node's unit comes with the package. This module writes the parts that depend on the machine: a drop-in that
-//! lists the folders to which the node may write, and the backup's units.
+//! The node's unit comes with the package. This module writes the part that depends on the machine: a drop-in that
+//! lists the folders to which the node may write.
 
 use super::{NodeDir, SetupError, failed};
 use crate::config::{KEY_COMMAND, NamedPath, Purpose, SERVICE_DIR, setting_in, variables_file};
@@ -17,8 +17,8 @@ use waybill_node::data_dir;
 use waybill_storage::files::{self, Readers};
 use waybill_storage::text_file;
 
-const USER: &str = "waybill";
-const UNITS: &str = "/etc/systemd/system";
+pub(super) const USER: &str = "waybill";
+pub(super) const UNITS: &str = "/etc/systemd/system";
 /// What `ProtectHome` and `PrivateTmp` hide from the units.
 const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
 /// The variables that are copied into the service's environment, because a node that has joined through a proxy still
@@ -27,7 +27,7 @@ const PROXY_VARIABLES: [&str; 6] = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", 
 /// How long to wait for the service to become ready. The wait is limited, because a new node is ready only once the
 /// other nodes are there, which may take days.
 const START_WAIT: Duration = Duration::from_secs(60);
-const HEADER: &str =
+pub(super) const HEADER: &str =
     "# Written by `waybill install`, which replaces this file. Make your own changes with `systemctl edit`.\n";
 
 /// The service of one node. A machine has one without a name, and any number with names.
@@ -63,11 +63,6 @@ impl Service {
         self.name.as_ref().map_or("waybill-node".into(), |name| format!("waybill-node@{name}"))
     }
 
-    /// The name of the backup's service and timer.
-    pub fn backup_unit(&self) -> String {
-        self.suffixed("waybill-backup")
-    }
-
     /// Where the node's configuration and keys are.
     pub fn dir(&self) -> PathBuf {
         self.suffixed(SERVICE_DIR).into()
@@ -92,12 +87,7 @@ impl Service {
         Path::new(UNITS).join(format!("{}.service.d/install.conf", self.unit()))
     }
 
-    /// Whether an earlier run has set up a backup.
-    pub fn has_backup(&self) -> bool {
-        Path::new(UNITS).join(format!("{}.timer", self.backup_unit())).exists()
-    }
-
-    fn suffixed(&self, text: &str) -> String {
+    pub(super) fn suffixed(&self, text: &str) -> String {
         self.name.as_ref().map_or(text.into(), |name| format!("{text}-{name}"))
     }
 
@@ -225,59 +215,6 @@ impl Service {
         Ok(outside.iter().filter(|named| !is_usable(named)).cloned().collect())
     }
 
-    /// Writes and enables the units of a daily backup into a bucket, or into a folder with an absolute path. The folder
-    /// is given to the service's user if it is empty, or if `has_backup` says that it already holds a backup.
-    pub fn set_up_backup(&self, account: Account, destination: &str, has_backup: bool) -> Result<(), SetupError> {
-        let unit = self.backup_unit();
-        let node = self.unit();
-        let folder = Path::new(destination);
-        let mut mounts = String::new();
-        if folder.is_absolute() {
-            let give = || {
-                fs::create_dir_all(folder)?;
-                // A folder with other content belongs to somebody else, so leave its owner alone. The first backup will
-                // show whether the service can write there.
-                if is_unused(folder)? || has_backup {
-                    // A network drive may refuse the change of owner, and still let the service write.
-                    let _ = account.own(&folder.canonicalize()?);
-                }
-                Ok(())
-            };
-            give().map_err(failed(folder))?;
-            mounts = format!("ReadWritePaths={}\n", word(destination));
-        }
-        let needs_mount = mounts.replace("ReadWritePaths", "RequiresMountsFor");
-        let dir = self.dir();
-        let environment = self.environment_file();
-        let dir = dir.display();
-        let environment = environment.display();
-        let argument = word(&destination.replace('$', "$$"));
-        let service = format!(
-            "{HEADER}[Unit]\nDescription=Backup of {node}\nAfter={node}.service\n{needs_mount}\n\
-             [Service]\nType=oneshot\nExecStart=waybill backup {argument} --dir {dir}\nUser={USER}\nEnvironmentFile=-{environment}\n\
-             UMask=0077\nNoNewPrivileges=yes\nPrivateTmp=yes\nProtectHome=yes\nProtectSystem=strict\n{mounts}"
-        );
-        let timer = format!(
-            "{HEADER}[Unit]\nDescription=Daily backup of {node}\n\n\
-             [Timer]\nOnCalendar=daily\nRandomizedDelaySec=1h\nPersistent=true\n\n[Install]\nWantedBy=timers.target\n"
-        );
-        write(&Path::new(UNITS).join(format!("{unit}.service")), &service, Readers::All)?;
-        write(&Path::new(UNITS).join(format!("{unit}.timer")), &timer, Readers::All)?;
-        run("systemctl", &["daemon-reload"])?;
-        run("systemctl", &["enable", "--now", &format!("{unit}.timer")]).map(drop)
-    }
-
-    /// Ends the daily backups, if there are any. Those that were taken stay.
-    pub fn end_backups(&self) -> Result<(), SetupError> {
-        if !self.has_backup() {
-            return Ok(());
-        }
-        let unit = self.backup_unit();
-        run("systemctl", &["disable", "--now", &format!("{unit}.timer")])?;
-        let mut files = ["timer", "service"].into_iter().map(|kind| Path::new(UNITS).join(format!("{unit}.{kind}")));
-        files.try_for_each(|file| fs::remove_file(&file).map_err(failed(&file)))
-    }
-
     /// Stops the node, if it runs as this service.
     pub fn stop(&self) -> Result<(), SetupError> {
         run("systemctl", &["stop", &self.unit()]).map(drop)
@@ -302,19 +239,11 @@ impl Service {
         Ok(false)
     }
 
-    /// Takes a backup as the timer will, and waits for it.
-    pub fn back_up(&self) -> Result<(), SetupError> {
-        let unit = self.backup_unit();
-        run("systemctl", &["start", &unit])
-            .map(drop)
-            .map_err(|_| self.failure(&unit, "has failed, although the node runs"))
-    }
-
     fn property(&self, name: &str) -> Result<String, SetupError> {
         run("systemctl", &["show", "--property", name, "--value", &self.unit()])
     }
 
-    fn failure(&self, unit: &str, what: &str) -> SetupError {
+    pub(super) fn failure(&self, unit: &str, what: &str) -> SetupError {
         let _ = run("journalctl", &["--sync"]);
         let log = run(
             "journalctl",
@@ -331,8 +260,19 @@ impl Service {
 }
 
 impl Account {
+    /// Returns the owner of a node's data directory, if this process runs as root and the node does not.
+    pub fn of_node(data: &Path) -> Option<Self> {
+        let found = data.metadata().ok().filter(|found| found.uid() != 0 && rustix::process::geteuid().is_root())?;
+        Some(Account { user: found.uid(), group: found.gid() })
+    }
+
+    /// Whether a file or a folder belongs to this account.
+    pub fn owns(self, path: &Path) -> bool {
+        path.metadata().is_ok_and(|found| found.uid() == self.user)
+    }
+
     /// Gives a file, or a folder with all its content, to this account, without following links.
-    fn own(self, path: &Path) -> io::Result<()> {
+    pub(super) fn own(self, path: &Path) -> io::Result<()> {
         if path.symlink_metadata()?.is_dir() {
             fs::read_dir(path)?.try_for_each(|entry| self.own(&entry?.path()))?;
         }
@@ -351,7 +291,7 @@ impl Account {
 }
 
 /// Whether a folder is empty, or the top of a new file system.
-fn is_unused(folder: &Path) -> io::Result<bool> {
+pub(super) fn is_unused(folder: &Path) -> io::Result<bool> {
     Ok(fs::read_dir(folder)?.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")))
 }
 
@@ -391,7 +331,7 @@ pub fn service_name(text: &str) -> Result<String, String> {
 }
 
 /// Returns what the program prints.
-fn run(program: &str, arguments: &[&str]) -> Result<String, SetupError> {
+pub(super) fn run(program: &str, arguments: &[&str]) -> Result<String, SetupError> {
     let failure =
         |reason: &str| SetupError::Refused(format!("`{program} {}` has failed: {reason}", arguments.join(" ")));
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
@@ -402,13 +342,13 @@ fn run(program: &str, arguments: &[&str]) -> Result<String, SetupError> {
     }
 }
 
-fn write(path: &Path, text: &str, readers: Readers) -> Result<(), SetupError> {
+pub(super) fn write(path: &Path, text: &str, readers: Readers) -> Result<(), SetupError> {
     let folder = path.parent().unwrap_or(path);
     fs::create_dir_all(folder).and_then(|()| files::replace(path, text.as_bytes(), readers)).map_err(failed(path))
 }
 
 /// Quotes text as one word in a unit file (systemd.syntax(7)), so that no specifier in it is expanded.
-fn word(text: &str) -> String {
+pub(super) fn word(text: &str) -> String {
     format!("\"{}\"", escaped(text).replace('%', "%%"))
 }
 

@@ -46,6 +46,7 @@ impl Plan {
         // Whatever has begun without knowing of the backup ends before it.
         drop(sim.pause(Activity::Erasing, &[name]));
         drop(sim.pause(Activity::Operating, &[name]));
+        let exports = sim.exports(name);
         sim.eventually("a complete backup", |sim| sim.try_waybill(name, &format!("backup {name}.backup")).result());
         self.add_late_groups(sim, name);
         sim.sleep(if loses_system_ledger { SYSTEM_LEDGER_AGE } else { AGE });
@@ -64,6 +65,7 @@ impl Plan {
             }
             take_over_the_rest(sim, name);
         });
+        sim.expect_exports(&exports);
         sim.set_backed_up(None);
     }
 

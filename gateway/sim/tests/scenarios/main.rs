@@ -3,6 +3,7 @@
 mod absences;
 mod archive_sources;
 mod attacks;
+mod backup_runs;
 mod branches;
 mod choices;
 mod clocks;
@@ -54,3 +55,4 @@ mod stalls;
 mod takeovers;
 mod transactions;
 mod unreadable;
+mod whole_backups;

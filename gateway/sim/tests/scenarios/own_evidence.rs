@@ -257,13 +257,13 @@ fn a_successor_exports_the_receipts_behind_its_backups_cut() {
 }
 
 #[test]
-fn a_search_of_a_deleted_topic_is_incomplete_after_a_restore() {
+fn a_search_of_a_deleted_topic_that_the_backup_does_not_know_is_incomplete() {
     scenario(|sim| {
         sim.two_companies();
+        sim.back_up("acme");
         trade(sim, "acme", "globex", "orders");
         sim.delete_topic("acme", "orders");
         sim.sleep(Duration::from_secs(60));
-        sim.back_up("acme");
         sim.restore("acme");
         sim.refuses("acme", "find orders --key a", "is incomplete");
     });

@@ -26,7 +26,7 @@ const IN_STORIES: [&str; 3] = ["/v1/backup", "/v1/network", "/v1/takeovers"];
 /// The fields of a card, before its root and signature.
 const UNSIGNED_CARD: &str = "0000000461636d6500000000000000010000000141000000014200000000";
 /// These succeed, and disturb no other test.
-const HARMLESS: [&str; 3] = ["/v1/backed-up", "/v1/hidden-members", "/v1/recovery"];
+const HARMLESS: [&str; 4] = ["/v1/backed-up", "/v1/backup-failures", "/v1/hidden-members", "/v1/recovery"];
 
 #[test]
 fn every_command_leaves_its_line() {
@@ -61,6 +61,7 @@ fn every_command_leaves_its_line() {
         ("/v1/losses", json!({"topic": TOPIC, "without_partners": false}), ("topic", "give-up-lost")),
         ("/v1/recovery", json!({"action": "leave-branches"}), ("node", "leave-branches")),
         ("/v1/backed-up", json!({"time_ms": 1, "destination": "nowhere"}), ("node", "note-backup")),
+        ("/v1/backup-failures", json!({"destination": "nowhere", "reason": "r"}), ("node", "note-failed-backup")),
         ("/v1/restored", json!({}), ("node", "confirm-restore")),
         ("/v1/member-limits", json!({"member": "nobody", "measure": "partitions", "limit": 1}), ("network", "limit")),
         ("/v1/cards", json!({"card": format!("{UNSIGNED_CARD}{}", "00".repeat(96))}), ("network", "card")),

@@ -1,8 +1,9 @@
 //! The start page shows what needs attention and with whom we exchange data.
 
 use super::{OpenDecisionCounts, Page, Visit, alerts, backlogs, joining, network, partners, unwritable};
-use crate::pages::widgets::{Tone, number, section, text};
+use crate::pages::widgets::{Tone, ago, number, section, text};
 use maud::{Markup, html};
+use waybill_node::backup::{BACKUP_AGE_MS_MAX, Outcome};
 use waybill_node::health::Kind;
 
 const ALERTS_SHOWN: usize = 3;
@@ -21,6 +22,7 @@ pub(super) fn page(visit: &Visit) -> Page {
         @if sees_cluster {
             @for fault in &health.faults { p.bad { "This node is not ready: " (text(fault)) } }
             @for warning in &health.warnings { p.warning { "Warning: " (text(warning)) } }
+            (backup(visit))
         }
         div.tiles {
             @if sees_cluster {
@@ -37,6 +39,29 @@ pub(super) fn page(visit: &Visit) -> Page {
         @if sees_cluster { (section("Organisations", network::organisations(visit, &topics))) }
     };
     Page::new("Overview", body)
+}
+
+/// A line with the age of this node's last backup, and the result of the last run.
+fn backup(visit: &Visit) -> Markup {
+    let results = &visit.site.broker.backups.results;
+    let last = results.last_backup.get();
+    let run = results.last_run();
+    let is_overdue = last.as_ref().is_some_and(|last| visit.now_ms.saturating_sub(last.time_ms) > BACKUP_AGE_MS_MAX);
+    let has_missed = run.as_ref().is_some_and(|run| run.outcome != Outcome::Complete);
+    html! {
+        p class=(if is_overdue || has_missed { "warning" } else { "quiet" }) {
+            @match &last {
+                Some(last) => { "The last backup of this node is from " (ago(last.time_ms, visit.now_ms)) "." }
+                None => { "This node knows of no backup." }
+            }
+            @match run.as_ref().map(|run| run.outcome) {
+                Some(Outcome::Complete) => { " The last run was complete." }
+                Some(Outcome::Incomplete) => { " The last run was incomplete: see the alerts." }
+                Some(Outcome::Failed) => { " The last run has failed: see the alerts." }
+                None => {}
+            }
+        }
+    }
 }
 
 /// A figure that links to its page. It has a colour unless it is zero.

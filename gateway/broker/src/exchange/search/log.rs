@@ -108,8 +108,8 @@ impl<'a> Log<'a> {
         self.exchange.ledgers.consensus.catch_up_with_replicas(replica, Instant::now() + patience).await
     }
 
-    /// Whether this node has none of the topic's ledgers. A backup leaves out those of a deleted topic, and a new node
-    /// gets those of a revoked one only from our other nodes.
+    /// Whether this node has none of the topic's ledgers. A successor lacks those of a deleted topic that its backup
+    /// did not know, and a new node gets those of a revoked one only from our other nodes.
     pub fn is_unknown(&self) -> bool {
         let node = &self.exchange.ledgers.consensus;
         let mut ledgers =
