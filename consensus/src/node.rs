@@ -407,12 +407,12 @@ impl Node {
     }
 
     /// Whether changes of the network reach this node: the global ledger has a leader or, at a member, a node of the
-    /// core responds. This is also true once our organisation has been removed, since it then has no changes to miss.
+    /// core responds. This is also true of a node that runs alone, which has no changes to wait for.
     pub fn is_in_touch(&self) -> bool {
         let roster = self.roster();
         let is_core = |contact: &Contact| roster.owner(contact.node).is_some_and(|org| roster.is_core(org));
         if self.is_member() {
-            roster.are_we_removed() || self.contacts().iter().any(is_core)
+            roster.are_we_alone() || self.contacts().iter().any(is_core)
         } else {
             self.global_leader().is_some()
         }

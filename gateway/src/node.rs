@@ -244,6 +244,7 @@ impl Node {
             node.shutdown().await;
             return Err(BrokerError::Node(reason.into()).into());
         }
+        waybill_recovery::rejoin_when_possible(broker, config, port.route(false), serving);
         let folders = Folders::start(broker, &config.folders, serving);
         waybill_setup::joining::start(config, &agreement, broker.clone(), identity, serving);
         serving.restarting("certificates", certificates.clone(), Certificates::run);

@@ -36,6 +36,8 @@ pub struct Keyring {
     structural: BTreeSet<usize>,
     /// The signed digest of every authorised change, by which a repeat is recognised.
     digests: BTreeSet<Digest>,
+    /// The keys that are known only from [`learn_own`](Self::learn_own), so that none of the `changes` proves them.
+    unproved: BTreeSet<PublicKey>,
 }
 
 impl Keyring {
@@ -68,14 +70,18 @@ impl Keyring {
             false => self.place(part, self.role_after(change)),
         };
         self.structural.extend(is_structural.then_some(self.changes.len()));
-        if self.certify(part, signer) || is_structural {
+        let unproved = self.unproved.len();
+        part.nodes.iter().for_each(|node| _ = self.unproved.remove(&node.key));
+        if self.certify(part, signer) || is_structural || self.unproved.len() < unproved {
             self.changes.push(change.clone());
         }
     }
 
-    /// Learns the nodes that our own root has given our organisation after its removal from the network. These keys
-    /// never appear in a receipt.
+    /// Learns the nodes that our own root has given our organisation while it was alone. These keys appear in no
+    /// receipt before the network has admitted them.
     pub(crate) fn learn_own(&mut self, part: &OrganisationNodes) {
+        let new: Vec<_> = part.nodes.iter().filter(|node| !self.certifies(&node.member())).map(|it| it.key).collect();
+        self.unproved.extend(new);
         let last_root = self.roots.get(&part.org.id).map_or(0, |roots| roots.len() - 1);
         self.certify(part, last_root);
     }

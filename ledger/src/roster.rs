@@ -20,9 +20,11 @@ mod departure;
 mod partial;
 mod replays;
 mod roles;
+mod standing;
 
 pub use departure::Departure;
 pub use partial::changes_shown_to;
+pub use standing::Standing;
 
 use crate::full_name::FullName;
 use departure::Former;
@@ -127,9 +129,9 @@ pub struct Roster {
     core: Vec<OrgId>,
     former: Former,
     extent: Extent,
-    /// In the roster that a removed organisation [sees](Self::alone), that organisation's nodes at its removal and
-    /// after each change since. It is empty in any other roster.
-    since_removal: Vec<Arc<OrganisationNodes>>,
+    standing: Standing,
+    /// See [`unrecorded_parts`](Self::unrecorded_parts).
+    unrecorded: Vec<Arc<OrganisationNodes>>,
 }
 
 impl Roster {
@@ -149,7 +151,8 @@ impl Roster {
             core: Vec::new(),
             former: Former::default(),
             extent: Extent::Whole,
-            since_removal: Vec::new(),
+            standing: Standing::Recorded,
+            unrecorded: Vec::new(),
         };
         roster.derive();
         roster
@@ -414,7 +417,7 @@ impl Roster {
         };
         // A change of role alone shows only in the revision.
         self.revision + earlier.parts.len() as u64 == earlier.revision + self.parts.len() as u64
-            && self.are_we_removed() == earlier.are_we_removed()
+            && self.standing == earlier.standing
             && self.parts.iter().all(is_kept_or_new)
             && known.next().is_none()
     }
@@ -437,8 +440,8 @@ impl Roster {
         let before = self.parts.insert(org.clone(), Arc::new(change.part.clone()));
         let is_new_member = before.is_none() && self.roles.of(org) != Role::Core;
         self.former.note(org, before.filter(|_| change.part.nodes.is_empty()));
-        if self.are_we_removed() {
-            self.since_removal.push(Arc::new(change.part.clone()));
+        if self.are_we_alone() {
+            self.unrecorded.push(Arc::new(change.part.clone()));
         }
         if !is_new_member {
             return self.derive();

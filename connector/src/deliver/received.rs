@@ -95,9 +95,13 @@ impl Delivery {
         batches.iter().map(is_received).collect()
     }
 
-    /// Fails for a partner's batch while received batches are withheld after a restore.
+    /// Fails for a batch that is withheld after a restore.
     pub(crate) fn check_not_withheld(&self, batch: &BatchRef) -> Result<(), DeliverError> {
-        if batch.sender == self.org || !self.ledgers.withholds_received(batch.ledger) {
+        let is_withheld = match batch.sender == self.org {
+            true => self.ledgers.withholds_sent(batch.ledger),
+            false => self.ledgers.withholds_received(batch.ledger),
+        };
+        if !is_withheld {
             return Ok(());
         }
         let reason = "this node was restored from a backup, and has not caught up on erasures: see /readyz";

@@ -99,6 +99,11 @@ pub trait NodeLedgers: Send + Sync + 'static {
         false
     }
 
+    /// Whether our own batches of a ledger must not be handed out either. Must not block.
+    fn withholds_sent(&self, _ledger: LedgerId) -> bool {
+        false
+    }
+
     /// Returns another node of the sender that would deliver the batch at this offset sooner than `holder`, if there is
     /// one.
     fn better_source(&self, _ledger: LedgerId, _offset: Offset, _holder: NodeId) -> Option<NodeId> {

@@ -2,6 +2,7 @@
 
 use super::accidents::history::{Announcer, History, PeerStatements, Restater};
 use super::accidents::repair::Repairer;
+use super::accidents::scout;
 use super::accidents::stop_signal::{StopSignal, Superseded};
 use super::accidents::stranded::StrandedLedgerFetcher;
 use super::accidents::time;
@@ -160,6 +161,8 @@ impl Diagnose for NodeError {
 pub(super) enum Mode {
     Linked,
     Alone,
+    /// See [`Node::start_scout`].
+    Scout,
 }
 
 /// Starts a node. A start that fails leaves no task behind. `segment_bytes` replaces the journal's default.
@@ -242,16 +245,18 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         services: services.clone(),
         liveness: liveness.clone(),
         upgrades: upgrades.clone(),
+        answers_calls: mode != Mode::Scout,
     };
     let peers = match mode {
-        Mode::Linked => {
+        Mode::Linked | Mode::Scout => {
             Peers::start(identity.clone(), directory.clone(), listener.clone(), limits, Arc::new(router), &tasks)?
         }
         Mode::Alone => Peers::none(identity.node, &tasks),
     };
     let ours = network.clone();
     peers.filter_calls(move |to, service, request| {
-        disclosure::allows(&ours, disclosure::Peer::Called(to), service, request)
+        (mode != Mode::Scout || scout::may_call(service))
+            && disclosure::allows(&ours, disclosure::Peer::Called(to), service, request)
     });
     let is_new = recovery.ledgers.is_empty() && !network.global().has_extract();
     let time = Arc::new(Time::open(&dir, liveness.clock(), is_new));
@@ -299,7 +304,8 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         busy_partitions: Arc::default(),
         stable,
     };
-    let placer = Arc::new(Placer::new(genesis, network.clone(), replicas.clone(), starter, work.clone()));
+    let placer = Placer::new(genesis, network.clone(), replicas.clone(), starter, mode != Mode::Scout, work.clone());
+    let placer = Arc::new(placer);
     if let Err(error) = placer.clone().start_placed(Changed::Anything).await {
         // A read may have found damage that parity can repair at a restart. If a freshly rebuilt archive is damaged
         // too, the disk keeps failing, so give up.
@@ -342,8 +348,10 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     work.restarting("roster", network.clone(), Network::run);
     work.restarting("presence", (presence.clone(), peers.clone()), |(presence, peers)| presence.run(peers));
     let succession = Succession::new(network.clone(), replicas.clone(), upgrades.clone(), peers.clone());
-    if mode == Mode::Linked {
+    if mode != Mode::Alone {
         work.restarting("extract", extract_follower, extract::Follower::run);
+    }
+    if mode == Mode::Linked {
         work.restarting("system-changes", submitter.clone(), extract::Submitter::run);
         work.restarting("succession", succession, Succession::run);
         work.restarting("history", (announcer.clone(), peers.clone()), |(announcer, peers)| announcer.run(peers));

@@ -92,7 +92,7 @@ pub(crate) use turns::Turns;
 use inbox::Inbox;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 use tracing::Span;
@@ -241,6 +241,8 @@ pub struct Replica {
     /// See [`oldest_unanswered`](Self::oldest_unanswered). It is not part of the progress, whose watchers it would
     /// wake.
     oldest_unanswered: Arc<AtomicU64>,
+    /// Whether this node must sign nothing for the ledger, because the network has not admitted it.
+    pub(crate) is_frozen: AtomicBool,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) submissions: mpsc::Sender<Submission>,
     pub(crate) progress: watch::Receiver<Progress>,
@@ -317,7 +319,7 @@ impl ReplicaHandle {
     /// leaves.
     pub fn submit(&self, entry: LedgerEntry) -> Result<oneshot::Receiver<Executed>, SubmitError> {
         let Progress { member, learner, halted, .. } = *self.progress.borrow();
-        if !member && !learner && !halted {
+        if !member && !learner && !halted || self.is_frozen.load(Ordering::Relaxed) {
             return Err(SubmitError::NotAMember);
         }
         #[cfg(feature = "misbehave")]

@@ -215,6 +215,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         busy_partitions,
         certified_at_start,
         oldest_unanswered: task.oldest_unanswered.clone(),
+        is_frozen: false.into(),
         inbox,
         submissions,
         progress: progress_out,

@@ -96,6 +96,7 @@ pub(crate) fn refused(Failure { refusal, reason }: Failure) -> Refused {
     };
     let usual = || match refusal {
         Refusal::GatewayBehind | Refusal::NotLeader => "this node is still catching up".into(),
+        Refusal::NotRejoined => waybill_node::ledgers::NOT_REJOINED.into(),
         Refusal::StoreUnavailable => "the node's store has failed: its log says why".into(),
         _ => format!("the node answers with Kafka's error {}", refusal.kafka()),
     };

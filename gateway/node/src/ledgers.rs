@@ -41,6 +41,10 @@ pub struct Ledgers {
     pub choosing: Arc<tokio::sync::Mutex<()>>,
 }
 
+/// Why clients cannot use a shared topic at a node that was restored alone.
+pub const NOT_REJOINED: &str = "this node was restored while the core was off, and serves no shared topic until it has \
+     rejoined: see `waybill status`";
+
 /// A partition that this node serves.
 #[derive(Clone, Debug)]
 pub struct Partition {

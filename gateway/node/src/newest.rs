@@ -18,7 +18,7 @@ pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 ///
 /// Returns `None` if no node tells the position within `timeout`, or the missing blocks stop coming.
 pub(crate) async fn await_global(node: &Node, timeout: Duration) -> Option<()> {
-    if node.roster().are_we_removed() {
+    if node.roster().are_we_alone() {
         return Some(());
     }
     let is_member = node.is_member();

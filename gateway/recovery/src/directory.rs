@@ -12,14 +12,14 @@ use waybill_broker::settings::Settings;
 use waybill_consensus::node::NodeParts;
 use waybill_identity::key_file;
 use waybill_ledger::genesis::{Agreement, Genesis};
-use waybill_node::backup::{EXTRACT_FILE, REMOVAL_FILE, RestoreState, S3_KEY_FILE};
+use waybill_node::backup::{ALONE_FILE, EXTRACT_FILE, REMOVAL_FILE, RestoreState, S3_KEY_FILE};
 use waybill_node::data_dir;
 use waybill_setup::config::{
     ConnectorConfig, KEY_COMMAND, NodeConfig, Ports, Prepared, ProcessConfig, readers_of, setting_in, with_settings,
 };
 use waybill_setup::credentials::{NodeKeys, Request, Root};
 use waybill_setup::directory::service::Service;
-use waybill_setup::directory::{NodeDir, free_number, key_command};
+use waybill_setup::directory::{NodeDir, UNCONTESTED_NUMBERS, free_number, free_number_in, key_command};
 use waybill_storage::{files, text_file};
 use waybill_transport::{Port, Route, TcpListener};
 use waybill_types::NodeEntry;
@@ -44,6 +44,7 @@ impl Directory {
         files.remove("genesis");
         files.remove(S3_KEY_FILE);
         files.remove(REMOVAL_FILE);
+        files.remove(ALONE_FILE);
         files.remove(EXTRACT_FILE);
         files.remove(waybill_node::backup_ends::FILE);
         let found = ["node.toml", "connector.toml"].into_iter().find_map(|name| files.remove_entry(name));
@@ -169,7 +170,9 @@ impl Directory {
             (None, Some(id)) if roster.owner(id).is_some() => {
                 return Err(format!("the network has or had a node {id}: choose another --id, or none").into());
             }
-            (None, id) => id.map_or_else(|| free_number(roster), Ok)?,
+            (None, Some(id)) => id,
+            (None, None) if roster.is_member(&lost.org) => free_number_in(UNCONTESTED_NUMBERS, roster)?,
+            (None, None) => free_number(roster)?,
         };
         let (peer_address, connector_address) = match &restore.listening.address {
             Some(address) => (address.clone(), lost.connector_address.as_ref().map(|_| address.clone())),

@@ -31,6 +31,11 @@ impl LaterNodes {
         }
     }
 
+    /// Like `gap_in`, for a partition that may lack the takeovers of all these nodes.
+    pub fn widest_gap(&self, asked: Option<u32>) -> u32 {
+        asked.unwrap_or_else(|| GAP_MAX - self.room_for_last())
+    }
+
     /// Tells the operator what the gap will be, and fails if the rules do not allow the one that was `asked` for.
     pub fn check_gap(&self, asked: Option<u32>, rules: Option<Rules>, say: Say<'_>) -> Result<(), Failure> {
         match asked {

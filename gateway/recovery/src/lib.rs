@@ -9,6 +9,7 @@
 //! | mending | the repairs after which a node can keep its key |
 //! | succession | putting a successor in a node's directory, where it inherits the archive and the stores |
 //! | to rejoin | to get a successor, which no node knows yet, into the network |
+//! | to run alone | to serve private topics and receipts as a successor that the network has not admitted yet |
 //! | later node | a node that the root admitted after the backup was taken |
 //! | gap | the offsets that a takeover skips, so that none is used twice if the lost replicas had gone further |
 //!
@@ -54,6 +55,8 @@ pub use recover::{
     Decision, Enquiry, Facts, Options, Plan, PlanText, Problem, Recover, Refusal, Request, Status, Step, Subject,
     decide,
 };
+pub use rejoin::admission::Rejoin;
+pub use rejoin::alone::rejoin_when_possible;
 pub use rejoin::removal::Removal;
 pub use rejoin::server::serve_successors;
 pub use request::{Restore, Say, gap_advice};

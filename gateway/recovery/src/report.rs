@@ -17,6 +17,10 @@ use waybill_types::{LedgerId, OrgId, Takeover};
 /// cannot tell when its snapshot was taken.
 pub(super) const SINCE_THE_COPY: &str = "since the snapshot or the damaged place, unless the backup has it";
 
+/// What a successor can and cannot do if the core has not admitted it.
+pub(super) const RUNS_ALONE: &str = "The successor runs ALONE, with its users, groups, private topics and receipts. It signs and \
+     serves nothing shared until it has rejoined the network, and `waybill status` says what that waits for.";
+
 pub(super) struct Report<'a> {
     pub node: &'a Node,
     pub source: &'a Source,
@@ -141,7 +145,9 @@ impl Report<'_> {
                 some_of(unheard)
             ));
         }
-        if withheld > 0 {
+        if system.roster().are_we_unadmitted() {
+            say(RUNS_ALONE.into());
+        } else if withheld > 0 {
             say(format!(
                 "Partners get nothing from {}, and clients may get no partner's batches there, until the node has \
                  caught up: see /readyz. If that does not end, `waybill recover` lists the grants that wait, and \

@@ -8,6 +8,9 @@
 //! The successor's consensus runs inside the command, where the root is available. No connector or Kafka listener runs,
 //! so nothing is served during the restore. Every step can be repeated, so a restore that has failed continues when it
 //! is run again.
+//!
+//! If the core is off, a member's successor takes the same steps without the network, as that of a removed organisation
+//! does. It takes over only the private topics, and [rejoins](crate::rejoin::alone) later.
 
 use super::Failure;
 use super::backup_files::BackupFiles;
@@ -15,7 +18,8 @@ use super::directory::Directory;
 use super::groups;
 use super::later_nodes::LaterNodes;
 use super::payloads::{self, Imported};
-use super::rejoin::client::{RejoinClient, SystemCopy, with_successor};
+use super::rejoin::admission::Admission;
+use super::rejoin::client::{CoreAway, RejoinClient, SystemCopy, with_successor};
 use super::rejoin::protocol;
 use super::report::Report;
 use super::request::{Restore, Say};
@@ -31,13 +35,13 @@ use waybill_identity::Identity;
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::organisation::{Answer, Command, Inheritance};
 use waybill_ledger::roster::Roster;
-use waybill_node::backup::{LastBackup, RestoreCatchUp, RestoreState, may_have_sent};
+use waybill_node::backup::{AloneState, LastBackup, RestoreCatchUp, RestoreState, may_have_sent};
 use waybill_node::health::some_of;
 use waybill_node::wanted::Origin;
 use waybill_node::{data_dir, hurrying, kept_files};
-use waybill_setup::config::Ports;
+use waybill_setup::config::{Ports, Prepared};
 use waybill_setup::credentials::{NodeKeys, Root, SigningKey};
-use waybill_setup::directory::free_number;
+use waybill_setup::directory::{UNCONTESTED_NUMBERS, free_number};
 use waybill_storage::files::is_present;
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
@@ -78,7 +82,8 @@ impl Restore {
             agreeing(ledgers, "executes", "execute")
         ));
 
-        let rejoin = self.client(&source, seed.system)?;
+        let rejoin =
+            RejoinClient::new(Root::load(&self.root)?, source.kept.clone(), source.agreement.clone(), seed.system);
         let route = Ports::of(&source.lost, None).route;
         let failures = rejoin.call_others(&placeholder(&source.lost), route).await;
         with_successor(
@@ -132,10 +137,39 @@ impl Restore {
         state: RestoreState,
         say: Say<'_>,
     ) -> Result<(), Failure> {
-        let tasks = Tasks::default();
-        let restored = Box::pin(self.restore(source, directory, state, &tasks, say)).await;
-        tasks.shutdown().await;
-        restored
+        let attempt = async |is_alone| {
+            let tasks = Tasks::default();
+            let restored = Box::pin(self.restore(source, directory, state.clone(), is_alone, &tasks, say)).await;
+            tasks.shutdown().await;
+            restored
+        };
+        let Err(failure) = attempt(false).await else { return Ok(()) };
+        let successor = NodeKeys::find_owner(&directory.process().keys)?.map(|(_, node)| node);
+        say(self.excuse(failure, source, successor)?);
+        attempt(true).await
+    }
+
+    /// Returns why the successor is to run alone, if this failure allows that. Otherwise it passes the failure on.
+    ///
+    /// Only a member's only node can run alone. Nodes of ours that stay would have to learn of it from the network.
+    pub(super) fn excuse(
+        &self,
+        failure: Failure,
+        source: &Source,
+        successor: Option<NodeId>,
+    ) -> Result<String, Failure> {
+        let away = failure.downcast::<CoreAway>()?;
+        if !source.agreement.roster().is_member(&source.lost.org) || !source.kept.is_empty() {
+            return Err(format!("{away}\nRun this again when the others are back").into());
+        }
+        match successor.or(self.id).filter(|node| !UNCONTESTED_NUMBERS.contains(&node.0)) {
+            None => Ok(format!("Going on without the network, since {away}")),
+            Some(node) => Err(format!(
+                "{away}\nRun this again when the others are back. Only they know whether the number {node} is free: to run alone \
+                 meanwhile, restore into an empty directory, and leave out --id"
+            )
+            .into()),
+        }
     }
 
     async fn restore(
@@ -143,6 +177,7 @@ impl Restore {
         source: &Source,
         directory: &Directory,
         state: RestoreState,
+        is_alone: bool,
         tasks: &Tasks,
         say: Say<'_>,
     ) -> Result<(), Failure> {
@@ -154,15 +189,25 @@ impl Restore {
         let earlier = if is_present(genesis)? { Agreement::load(genesis)?.changes().to_vec() } else { Vec::new() };
         let successor = directory.make_node(self, source, &root)?;
         // Check everything that can be wrong on this machine before any other node is told anything.
-        let ports = directory.prepare(&with_successor(&source.agreement, &successor, &source.kept, &root)?)?.ports;
+        let known = self.agreement(source)?;
+        if known.roster().are_we_unadmitted() {
+            // Nobody can say whether a number that the operator has chosen is free.
+            let away = CoreAway("its predecessor has run alone, so this successor rejoins once it runs.".into());
+            say(self.excuse(away.into(), source, Some(successor.id))?);
+        }
+        let ports = self.prepare(directory, &with_successor(&known, &successor, &source.kept, &root)?)?.ports;
         let port = directory.port(ports).await?;
         // Once the successor has run, a ledger may have been taken over, so do not seed the ledgers again.
         let has_run = is_present(&data_dir::journal(data))?;
-        let seed = source.seed(data, |_| !has_run).await?;
+        // A successor that goes on alone needs the system ledger back, which an earlier attempt may have dropped.
+        let seed = source.seed(data, |ledger| !has_run || is_alone && ledger == LedgerId::SYSTEM).await?;
         later_nodes.check_gap(self.gap, seed.rules, say)?;
 
         let rejoin = self.client(source, seed.system.clone())?;
         rejoin.learn(&Vec::from_iter(earlier.into_iter().take_while(|change| !admits(change, &successor))));
+        if is_alone {
+            rejoin.go_on_alone();
+        }
         self.ask_around(&rejoin, &successor, &later_nodes, &port, tasks).await?;
         self.check_dismissal(&rejoin.agreement(), source, Some(successor.id))?;
         if !self.without.is_empty() && rejoin.must_recreate(&successor) {
@@ -173,7 +218,7 @@ impl Restore {
             rejoin.append(&noted[..admission.unwrap_or(noted.len())]);
         }
         if !has_run
-            && !rejoin.are_we_removed()
+            && !rejoin.agreement().roster().are_we_alone()
             && !rejoin.must_recreate(&successor)
             && rejoin.agreement().roster().count_among(&seed.system.replicas) < seed.system.replicas.quorum()
         {
@@ -183,7 +228,7 @@ impl Restore {
             seeding.finish()?;
         }
 
-        let parts = directory.parts(directory.prepare(&rejoin.sign_in(&successor)?)?, port.clone());
+        let parts = directory.parts(self.prepare(directory, &rejoin.sign_in(&successor)?)?, port.clone());
         let identity = parts.identity.clone();
         let node = Node::start(parts).await?;
         let running = RestoringNode {
@@ -215,7 +260,31 @@ impl Restore {
     }
 
     pub(super) fn client(&self, source: &Source, system: SystemCopy) -> Result<Arc<RejoinClient>, Failure> {
-        Ok(Arc::new(RejoinClient::new(Root::load(&self.root)?, source.kept.clone(), source.agreement.clone(), system)))
+        Ok(Arc::new(RejoinClient::new(Root::load(&self.root)?, source.kept.clone(), self.agreement(source)?, system)))
+    }
+
+    /// Returns the network as the successor finds it.
+    ///
+    /// If a node has run alone in this directory, or an earlier attempt has, the successor runs alone too. Its ledgers
+    /// then have blocks that the network must not see before they have been [checked](crate::rejoin::conflicts).
+    fn agreement(&self, source: &Source) -> Result<Agreement, Failure> {
+        let directory = Directory::existing(self.dir.path())?;
+        let state = directory.map(|it| AloneState::load(&it.process().data_dir)).transpose()?.flatten();
+        Ok(match state.filter(|state| !state.is_admitted()) {
+            Some(state) => state.agreement(&source.agreement)?,
+            None => source.agreement.clone(),
+        })
+    }
+
+    /// Like [`Directory::prepare`], and notes whether the successor runs alone.
+    fn prepare(&self, directory: &Directory, agreement: &Agreement) -> Result<Prepared, Failure> {
+        let data = &directory.process().data_dir;
+        Admission::remove(data)?;
+        match agreement.roster().are_we_unadmitted() {
+            true => AloneState::new(agreement, self.gap).save(data)?,
+            false => AloneState::remove(data)?,
+        }
+        directory.prepare(agreement)
     }
 
     /// Talks to other nodes until it is known that the successor can get in. This changes nothing on any node.

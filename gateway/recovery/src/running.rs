@@ -3,7 +3,7 @@
 
 use super::directory::Directory;
 use super::later_nodes::LaterNodes;
-use super::rejoin::client::RejoinClient;
+use super::rejoin::client::{CoreAway, RejoinClient};
 use super::rejoin::unrecorded::{following, unrecorded};
 use super::{Failure, Restore, Say};
 use futures_util::future::join_all;
@@ -82,11 +82,10 @@ impl RestoringNode<'_> {
                 let before = height();
                 sleep(ASK_EVERY).await;
                 if Instant::now() >= deadline && height() == before {
-                    let remedy = "Run this again when the others are back. If the system ledger's quorum is lost for good, \
-                                  `waybill network recreate` at a node of the core comes first";
-                    return Err::<(), Failure>(
-                        format!("the network has not admitted the successor yet.{failures}\n{remedy}").into(),
-                    );
+                    let remedy = "If the system ledger's quorum is lost for good, `waybill network recreate` at a node of \
+                                  the core comes first.";
+                    let reason = format!("the network has not admitted the successor yet.{failures}\n{remedy}");
+                    return Err::<(), Failure>(CoreAway(reason).into());
                 }
             }
         };

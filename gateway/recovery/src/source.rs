@@ -16,7 +16,9 @@ use waybill_ledger::genesis::Agreement;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::keyring::Keyring;
 use waybill_ledger::witness::Countersigned;
-use waybill_node::backup::{Completed, EXTRACT_FILE, Index, LACKING_FILE, Lacking, Piece, REMOVAL_FILE, Signed, State};
+use waybill_node::backup::{
+    ALONE_FILE, AloneState, Completed, EXTRACT_FILE, Index, LACKING_FILE, Lacking, Piece, REMOVAL_FILE, Signed, State,
+};
 use waybill_node::wanted::Origin;
 use waybill_setup::credentials::{IF_THE_ROOT_IS_LOST, Root};
 use waybill_storage::text_file;
@@ -93,9 +95,11 @@ impl Source {
             agreement.propose(change.clone())?;
         }
         let noted = state.files.get(REMOVAL_FILE).map(Vec::<NetworkChange>::from_bytes).transpose()?;
-        let agreement = agreement.seen_by(&ours.id, &noted.unwrap_or_default());
-        let is_successor =
-            agreement.roster().are_we_removed() && agreement.roster().member(index.node) == Some(&signer);
+        let mut agreement = agreement.seen_by(&ours.id, &noted.unwrap_or_default());
+        if let Some(alone) = state.files.get(ALONE_FILE).filter(|_| agreement.roster().owner(index.node).is_none()) {
+            agreement = AloneState::from_bytes(alone)?.agreement(&agreement)?;
+        }
+        let is_successor = agreement.roster().are_we_alone() && agreement.roster().member(index.node) == Some(&signer);
         // Check who signed the backup. Anybody can encrypt to a root, but only a node that the root has admitted can
         // sign.
         let is_ours = agreement.missing().is_empty()

@@ -64,6 +64,7 @@ mod recover;
 mod recreate;
 #[cfg(test)]
 mod reference;
+mod rejoin;
 mod remote;
 mod s3;
 mod secure;

@@ -5,6 +5,7 @@
 
 use super::backup::{TakeoverArguments, run_with_node};
 use super::client::{Preferred, ask, send};
+use super::rejoin::LoneNode;
 use super::{CliError, NodeArguments, Output};
 use serde_json::json;
 use std::path::PathBuf;
@@ -60,8 +61,10 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     let config =
         dir.as_ref().map(|dir| Recover::config_in(dir.path())).transpose().map_err(CliError::Restore)?.flatten();
     let runs = config.as_ref().is_some_and(|config| data_dir::check_unused(&config.data_dir).is_err());
+    let lone = config.as_ref().zip(dir.as_ref()).filter(|_| runs && !arguments.trust_clock);
+    let lone = lone.map(|(config, dir)| LoneNode::open(config, dir, arguments.root.clone())).transpose()?.flatten();
     let Some(dir) = dir.filter(|_| !runs && !arguments.trust_clock) else {
-        return super::runtime()?.block_on(ask_node(&arguments, out));
+        return super::runtime()?.block_on(ask_node(&arguments, lone.as_ref(), out));
     };
 
     if let Some(config) = &config {
@@ -86,7 +89,7 @@ fn add_fields(PlanText { found, steps, lost }: &PlanText, is_confirmed: bool, ou
     out.fields(json!({ "found": found, "steps": steps, "lost": lost, "confirmed": is_confirmed }));
 }
 
-async fn ask_node(arguments: &Arguments, out: &Output) -> Result<(), CliError> {
+async fn ask_node(arguments: &Arguments, lone: Option<&LoneNode>, out: &Output) -> Result<(), CliError> {
     let needs_stop = || {
         CliError::Incomplete(
             "the rest cannot be done while the node runs: stop it, and run this again on its machine".into(),
@@ -96,7 +99,10 @@ async fn ask_node(arguments: &Arguments, out: &Output) -> Result<(), CliError> {
     let mut facts = Facts::new(options, Subject::Running);
     let plan = loop {
         match decide(&facts) {
-            Decision::Needs(Enquiry::Status) => facts.status = Some(settled_status(arguments).await?),
+            Decision::Needs(Enquiry::Status) => {
+                let conflicts = lone.map_or(0, LoneNode::conflicts);
+                facts.status = Some(Status { conflicts, ..settled_status(arguments).await? });
+            }
             Decision::Needs(_) => return Err(needs_stop()),
             Decision::Refusal(_, refusal) => return Err(CliError::Incomplete(refusal.to_string())),
             Decision::Plan(plan) => break plan,
@@ -110,7 +116,7 @@ async fn ask_node(arguments: &Arguments, out: &Output) -> Result<(), CliError> {
     if arguments.yes || arguments.trust_clock {
         for step in &plan.steps {
             match step {
-                Step::Request(request) => say!(out, "{}", send_request(arguments, request).await?),
+                Step::Request(request) => say!(out, "{}", send_request(arguments, lone, request).await?),
                 Step::AfterStop(_) => {}
                 _ => return Err(needs_stop()),
             }
@@ -120,12 +126,16 @@ async fn ask_node(arguments: &Arguments, out: &Output) -> Result<(), CliError> {
 }
 
 /// Sends a request to the running node, and returns what that says about it.
-async fn send_request(arguments: &Arguments, request: &Request) -> Result<String, CliError> {
+async fn send_request(arguments: &Arguments, lone: Option<&LoneNode>, request: &Request) -> Result<String, CliError> {
     let address = arguments.node.address(Preferred::Trader)?;
     match request {
         Request::TrustClock => send(&address, &Recovering::TrustClock).await,
         Request::Serve => send(&address, &Confirming::default()).await,
         Request::LeaveBranches => send(&address, &Recovering::LeaveBranches).await,
+        Request::Rejoin => {
+            let elsewhere = "rejoining needs the node's files: run this on its machine, with --dir and without a login";
+            lone.ok_or(CliError::Incomplete(elsewhere.into()))?.rejoin(&address, &arguments.takeover).await
+        }
     }
 }
 
@@ -151,6 +161,7 @@ fn facts_in(status: waybill_admin::status::Status) -> Status {
         has_backup: status.last_backup.is_some(),
         reopened_grants: status.reopened_grants.clone(),
         branches: status.branch_cost.clone().unwrap_or_default(),
+        conflicts: 0,
     }
 }
 

@@ -86,7 +86,7 @@ pub(super) fn run(
     }
 }
 
-fn sign(root: &Root, step: &str) -> Result<String, CliError> {
+pub(super) fn sign(root: &Root, step: &str) -> Result<String, CliError> {
     let mut takeover = Planned::decode(step)?;
     let org = &root.part().org;
     if (&takeover.successor.org, takeover.root) != (&org.id, org.root_key) {

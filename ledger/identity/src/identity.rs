@@ -162,6 +162,11 @@ impl Identity {
         Ok(Identity { dir: Some(dir.to_path_buf()), ..identity })
     }
 
+    /// Loads the key in `dir` without its binding to a journal. Such an identity must never vote.
+    pub fn load_unbound(dir: &Path, org: OrgId, node: NodeId) -> Result<Self, IdentityError> {
+        Ok(Self::of(org, node, Key { dir: None, ..Key::load(dir)? }))
+    }
+
     /// Reloads the keys from their directory. A new certificate is presented from now on. A new signing key is kept
     /// until the network lists it. Unusable files change nothing.
     pub fn reload(&self, directory: &Directory) -> Result<(), IdentityError> {

@@ -135,8 +135,8 @@ pub struct Agreement {
     roster: Roster,
     /// The next change, which still lacks required signatures.
     proposed: Option<NetworkChange>,
-    /// In [a removed organisation's view](Self::seen_by), the number of leading `changes` that are the network's. The
-    /// rest are that organisation's own.
+    /// In the view of an organisation that [is alone](Roster::are_we_alone), the number of leading `changes` that are
+    /// the network's. The rest are that organisation's own.
     network_changes: Option<usize>,
 }
 
@@ -214,6 +214,18 @@ impl Agreement {
         }
     }
 
+    /// Returns the agreement of a member that goes on while the core is off. The changes that it makes from now on are
+    /// never saved with the agreement.
+    pub fn unadmitted(self) -> Self {
+        let network_changes = self.network_changes.or(Some(self.changes.len()));
+        Agreement { roster: self.roster.unadmitted(), proposed: None, network_changes, ..self }
+    }
+
+    /// Returns this agreement for a member whose nodes the network has admitted since it went on with `alone`.
+    pub fn admitted_after(self, alone: &Agreement) -> Self {
+        Agreement { roster: self.roster.admitted_after(&alone.roster), ..self }
+    }
+
     /// Returns whether this agreement contains the same removal, and its later changes have put the organisation back
     /// in the network.
     fn is_back(&self, org: &OrgId, departure: &Departure) -> bool {
@@ -224,13 +236,7 @@ impl Agreement {
     fn json(&self) -> GenesisJson {
         let signatures =
             self.consents.iter().map(|(org, signature)| (org.to_string(), hex::encode(&signature.0))).collect();
-        let changes = self
-            .changes
-            .iter()
-            .take(self.network_changes.unwrap_or(usize::MAX))
-            .chain(&self.proposed)
-            .map(ChangeJson::from)
-            .collect();
+        let changes = self.split_changes().0.iter().chain(&self.proposed).map(ChangeJson::from).collect();
         GenesisJson { signatures, changes, ..GenesisJson::from(&self.genesis) }
     }
 
@@ -242,6 +248,11 @@ impl Agreement {
     /// The approved changes, in order.
     pub fn changes(&self) -> &[NetworkChange] {
         &self.changes
+    }
+
+    /// Splits the approved changes into the network's, and those that our organisation has made while it was alone.
+    pub fn split_changes(&self) -> (&[NetworkChange], &[NetworkChange]) {
+        self.changes.split_at(self.network_changes.unwrap_or(self.changes.len()))
     }
 
     /// The change that still lacks required signatures, if any.
@@ -271,10 +282,10 @@ impl Agreement {
     }
 
     /// Adopts the changes that the network has recorded. Our own changes that the network lacks are kept after those if
-    /// they are still valid. The others are returned, and must be made again. A removed organisation's view stays as it
-    /// is.
+    /// they are still valid. The others are returned, and must be made again. The view of an organisation that is alone
+    /// stays as it is.
     pub fn catch_up(&mut self, known: &[NetworkChange]) -> Result<Vec<NetworkChange>, GenesisError> {
-        if self.roster.are_we_removed() {
+        if self.roster.are_we_alone() {
             return Ok(Vec::new());
         }
         let same = self.changes.iter().zip(known).take_while(|(own, known)| is_same_change(own, known)).count();

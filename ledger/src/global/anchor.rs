@@ -16,6 +16,7 @@ use super::{CutError, GlobalLedger, StoreError, check_rules};
 use crate::epochs::{Terms, admitted};
 use crate::findings::{Check, Finding, Subject};
 use crate::partition::{BlockRow, ChainEnd, Tip, VerifiedBlock, VerifyError, verify_headers, verify_range_by};
+use crate::roster::Standing;
 use crate::scrutiny::{Forgery, Scrutiny};
 use crate::state_machine::{SystemEvent, SystemState, Visibility};
 use bytes::Bytes;
@@ -415,7 +416,10 @@ impl GlobalLedger {
         let memory = self.memory.read();
         let is_known = ledger != LedgerId::SYSTEM && memory.system.owner_of(ledger.topic).is_some();
         let extracted = memory.extracted().filter(|_| is_known);
-        let system = extracted.unwrap_or(&memory.ledgered).clone();
+        // A node that runs alone signs in private topics before the system ledger knows it. Only the directory has it.
+        let is_alone =
+            memory.system.roster().standing() != Standing::Recorded && memory.system.is_at_home(ledger.topic);
+        let system = if is_alone { &memory.system } else { extracted.unwrap_or(&memory.ledgered) }.clone();
         drop(memory);
         let mut replayed = (before.height > 0).then(|| system.as_ref().clone());
         let mut indexer = Indexer::new(ledger, &system, terms);

@@ -10,7 +10,7 @@ use crate::evidence::Level;
 use crate::organisation::own_erasures::OwnErasures;
 use crate::pages::Pages;
 use crate::partition::{BatchEntry, InTxn};
-use crate::roster::Roster;
+use crate::roster::{Roster, Standing};
 use crate::scrutiny::Scrutiny;
 use crate::state_machine::ReadPermit;
 use crate::versions::Claims;
@@ -34,15 +34,16 @@ pub(super) struct Standpoint {
 }
 
 impl Standpoint {
-    /// Tells `scrutiny` to accept the keys that our root has certified since our organisation was removed from the
-    /// network.
+    /// Tells `scrutiny` to accept the keys that our root has certified while our organisation was alone.
     pub fn teach(&self, scrutiny: &Scrutiny) {
-        self.told.since_removal().for_each(|part| scrutiny.learn_own(part));
+        self.told.unrecorded_parts().for_each(|part| scrutiny.learn_own(part));
     }
 
-    /// Returns the roster to use if the organisation was removed from the network while this node belonged to it.
+    /// Returns the roster to use in place of the system ledger's, if the organisation was removed while this node
+    /// belonged to it, or if this node has run alone and the ledger does not know it yet.
     pub fn alone(&self, ledgered: &Roster) -> Option<Arc<Roster>> {
-        if self.told.are_we_removed() {
+        let is_unknown = self.told.standing() == Standing::Admitted && ledgered.owner(self.node).is_none();
+        if self.told.are_we_alone() || is_unknown {
             return Some(self.told.clone());
         }
         let newest = if ledgered.is_behind(&self.told) { &self.told } else { ledgered };

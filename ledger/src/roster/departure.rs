@@ -3,7 +3,7 @@
 //! In that view its own nodes are the only ones left, and its copy of the system ledger ends at the removal. Its root
 //! can still replace its nodes, by changes that are on no ledger and that only those nodes know of.
 
-use super::Roster;
+use super::{Roster, Standing};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_types::network::Role;
@@ -69,7 +69,8 @@ impl Roster {
     /// left, and there is no core. Returns `None` unless `org` is known to have been removed.
     pub fn alone(&self, org: &OrgId) -> Option<Roster> {
         let ours = self.former.0.get(org)?;
-        let mut alone = Roster { former: Former::default(), since_removal: vec![ours.clone()], ..self.clone() };
+        let unrecorded = vec![ours.clone()];
+        let mut alone = Roster { former: Former::default(), standing: Standing::Removed, unrecorded, ..self.clone() };
         for part in alone.parts.values_mut() {
             *part = Arc::new(OrganisationNodes { org: part.org.clone(), nodes: Vec::new() });
         }
@@ -83,12 +84,7 @@ impl Roster {
     /// Returns whether our organisation has been removed from the network. Such a roster comes from
     /// [`alone`](Self::alone).
     pub fn are_we_removed(&self) -> bool {
-        !self.since_removal.is_empty()
-    }
-
-    /// Lists our nodes at our [removal](Self::are_we_removed), and after each change since. Without one, it is empty.
-    pub fn since_removal(&self) -> impl Iterator<Item = &OrganisationNodes> {
-        self.since_removal.iter().map(Arc::as_ref)
+        self.standing == Standing::Removed
     }
 
     /// Whether an organisation was in the network, and is not any more.

@@ -12,7 +12,7 @@
 use super::decisions::{Decisions, Lost, LostChange};
 use super::home::{Home, Queued};
 use super::{Call, SystemState, Topic};
-use crate::roster::Roster;
+use crate::roster::{Roster, Standing};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use waybill_types::access::AlterSettings;
@@ -150,12 +150,13 @@ impl SystemState {
         self.local.iter().flat_map(|local| &local.private).filter_map(|id| self.topic(*id))
     }
 
-    /// Returns this directory as an organisation sees it after its removal from the network, with the roster that it
-    /// [then uses](Roster::alone). No topic is shared any more, in either direction.
+    /// Returns this directory with a roster whose [standing](Standing) is not the system ledger's. After a removal, no
+    /// topic is shared any more, in either direction.
     pub fn alone(&self, roster: Arc<Roster>) -> Arc<SystemState> {
         let mut alone = self.clone();
+        let is_removed = roster.are_we_removed();
         alone.roster = roster;
-        for topic in self.topics().filter(|topic| topic.grantees().next().is_some()) {
+        for topic in self.topics().filter(|topic| is_removed && topic.grantees().next().is_some()) {
             let mut unshared = (**topic).clone();
             unshared.policy = Arc::new(Policy { settings: topic.policy.settings.clone(), ..Policy::default() });
             (unshared.ends, unshared.unaccepted, unshared.partner_holds) = Default::default();
@@ -164,10 +165,20 @@ impl SystemState {
         Arc::new(alone)
     }
 
-    /// Whether our organisation has been removed from the network, and this topic is either the system ledger's or one
-    /// that the network knows. This node's copies of such a topic's ledgers now serve only as evidence.
+    /// Whether this node has no [standing](Standing) in the network, and this topic is either the system ledger's or
+    /// one that the network knows. This node's copies of such a topic's ledgers serve only as evidence.
     pub fn is_frozen(&self, topic: TopicId) -> bool {
-        self.roster().are_we_removed() && !self.is_at_home(topic)
+        self.roster().standing() != Standing::Recorded && !self.is_at_home(topic)
+    }
+
+    /// Whether a topic is [frozen](Self::is_frozen) for good, because our organisation has been removed.
+    pub fn is_left_behind(&self, topic: TopicId) -> bool {
+        self.roster().are_we_removed() && self.is_frozen(topic)
+    }
+
+    /// Whether a topic is [frozen](Self::is_frozen) until this node has rejoined the network.
+    pub fn awaits_rejoining(&self, topic: TopicId) -> bool {
+        !self.roster().are_we_removed() && self.is_frozen(topic)
     }
 
     /// The organisation's home, if this is a directory.

@@ -60,6 +60,8 @@ pub(crate) struct Placer {
     network: Arc<Network>,
     replicas: Arc<Replicas>,
     starter: Starter,
+    /// Whether partitions get replicas. A [scout](crate::node::Node::start_scout) has only the system ledger's.
+    has_partitions: bool,
     /// The parent of each replica's group of tasks.
     tasks: Tasks,
     /// Whether some nodes are learners only so that they can end their transactions.
@@ -98,6 +100,7 @@ impl Placer {
         network: Arc<Network>,
         replicas: Arc<Replicas>,
         starter: Starter,
+        has_partitions: bool,
         tasks: Tasks,
     ) -> Self {
         let kept = with_evidence(&network, &starter).into_iter().map(|ledger| (ledger, true)).collect();
@@ -107,6 +110,7 @@ impl Placer {
             network,
             replicas,
             starter,
+            has_partitions,
             tasks,
             has_former_writers: AtomicBool::new(false),
             retiring: Mutex::default(),
@@ -167,7 +171,9 @@ impl Placer {
             let system = self.network.system();
             self.retiring.lock().clear();
             self.start_system(&system)?;
-            self.start_topics(&system, changed)?;
+            if self.has_partitions {
+                self.start_topics(&system, changed)?;
+            }
             self.stop_retired();
             Ok(())
         });
@@ -208,6 +214,10 @@ impl Placer {
         let tasks = self.tasks.group_in_span(self.network.span_of(self.tasks.span(), ledger));
         let started = tasks.span().in_scope(|| self.starter.start(ledger, first_epoch, learners, tasks.clone()));
         let Some(replica) = started? else { return Ok(None) };
+        // A node that is admitted starts again, so this never has to be undone.
+        let system = self.network.system();
+        let is_frozen = system.roster().are_we_unadmitted() && system.is_frozen(ledger.topic);
+        replica.is_frozen.store(is_frozen, Ordering::Relaxed);
         let erase_own = || replica.reader.erase_own(self.network.global().own_erasures().ranges(ledger));
         erase_own();
         self.replicas.add(replica.clone(), tasks);

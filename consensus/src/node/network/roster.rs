@@ -82,6 +82,10 @@ impl Network {
         } else {
             roster
         };
+        if roster.are_we_unadmitted() {
+            // Without their addresses and certificates, neither links nor pulls can reach other organisations.
+            directory.update(roster.part(&identity.org));
+        }
         global.stand_for(identity.org.clone(), identity.node, roster.clone());
         let network = Network {
             id: genesis.network_id(),
@@ -320,7 +324,7 @@ impl Network {
     pub(crate) fn roster(&self) -> Arc<Roster> {
         let ledgered = self.global.system().roster().clone();
         let told = self.told.lock().clone();
-        if ledgered.are_we_removed() || !ledgered.is_behind(&told) { ledgered } else { told }
+        if ledgered.are_we_alone() || !ledgered.is_behind(&told) { ledgered } else { told }
     }
 
     pub(crate) fn adopt_roster(&self, roster: Roster) {
@@ -334,7 +338,7 @@ impl Network {
                 }
                 (is_removed, was_removed) => (is_removed, roster.revision()) > (was_removed, told.revision()),
             };
-            if !is_newer || only_dismisses_siblings(&ledgered, &roster, &self.identity) {
+            if !is_newer || told.are_we_unadmitted() || only_dismisses_siblings(&ledgered, &roster, &self.identity) {
                 return;
             }
             *told = Arc::new(roster);
@@ -365,7 +369,8 @@ impl Network {
         let roster = self.roster();
         let linked = self.is_member().then(|| {
             let partners = partners(self.org(), &self.global, &self.replicas);
-            let organisations = roster.core().chain(&partners).chain([self.org()]);
+            let others = roster.core().chain(&partners).filter(|_| !roster.are_we_unadmitted());
+            let organisations = others.chain([self.org()]);
             organisations.flat_map(|org| roster.nodes_of(org)).map(|node| node.id).collect()
         });
         self.linked.lock().clone_from(&linked);

@@ -23,6 +23,8 @@ pub(crate) struct Router {
     pub(crate) network: Arc<Network>,
     /// Told of each link that comes up.
     pub(crate) connected: watch::Sender<()>,
+    /// False at a [scout](crate::node::Node::start_scout), which must sign nothing for others.
+    pub(crate) answers_calls: bool,
 }
 
 impl Handler for Router {
@@ -32,7 +34,9 @@ impl Handler for Router {
     }
 
     fn on_call(&self, from: Peer, service: Service, request: Bytes) -> BoxFuture<'_, Option<Bytes>> {
-        if !disclosure::allows(&self.network, disclosure::Peer::Caller(from.node), service, &request) {
+        if !self.answers_calls
+            || !disclosure::allows(&self.network, disclosure::Peer::Caller(from.node), service, &request)
+        {
             return Box::pin(std::future::ready(None));
         }
         Box::pin(self.services.answer(from, service, request))

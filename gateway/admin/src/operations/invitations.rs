@@ -59,6 +59,9 @@ impl Inviter {
         if node.roster().are_we_removed() {
             return Err(InvitationError::Removed(node.org().clone()));
         }
+        if node.roster().are_we_unadmitted() {
+            return Err(InvitationError::NotRejoined);
+        }
         Ok(Inviter {
             network: Hex(node.network().0),
             node: Hex(node.roster().node(node.id()).cloned().ok_or(InvitationError::NodeLeft)?),
@@ -157,6 +160,9 @@ pub enum InvitationError {
     /// Our organisation was removed.
     #[error("{0} has been removed from the network, and can invite neither partners nor nodes")]
     Removed(OrgId),
+    /// The network does not know this node yet.
+    #[error("this node was restored while the core was off, and can invite nobody until it has rejoined")]
+    NotRejoined,
     /// This node's address changes at each start.
     #[error("the network of `waybill dev` takes no guests: found one with `waybill init`")]
     DevNetwork,

@@ -77,7 +77,7 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     tasks.restarting("group-expiry", broker.groups.clone(), |groups| groups.run_expiry());
     tasks.restarting("restored-groups", broker.clone(), |it| async move {
         it.health.serves_reads().await;
-        restored::run(&it.ledgers, &it.groups, &it.exchange.probes).await
+        restored::run(&it.ledgers, &it.groups, &it.exchange.probes, &it.exchange.alone).await
     });
     tasks.restarting("lowering", broker.clone(), |it| async move {
         it.health.serves_reads().await;

@@ -306,15 +306,10 @@ impl Broker {
         health.audit_log_fails = audit.fails.clone();
         let files = settings.own_files.clone();
         let quorums = health.quorums.clone();
-        let exchange = Arc::new(Exchange::new(
-            ledgers.clone(),
-            payloads,
-            checker.clone(),
-            batch_bytes,
-            quorums,
-            points,
-            tasks.clone(),
-        ));
+        let mut exchange =
+            Exchange::new(ledgers.clone(), payloads, checker.clone(), batch_bytes, quorums, points, tasks.clone());
+        exchange.alone = restore_catch_up.alone().clone();
+        let exchange = Arc::new(exchange);
         let topics = Arc::new(Topics {
             ledgers: ledgers.clone(),
             naming: naming.clone(),

@@ -24,6 +24,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use waybill_connector::Tally;
 use waybill_ledger::state_machine::{Topic, may_read, may_write};
+use waybill_node::backup::Alone;
 use waybill_node::branch_points::BranchPoints;
 use waybill_node::budgets::Uses;
 use waybill_node::contracts::denials::Denials;
@@ -70,6 +71,8 @@ pub struct Exchange {
     pub branch_points: Arc<BranchPoints>,
     /// The consumers whose groups are about to get their first offsets after a restore.
     pub probes: Probes,
+    /// What is left to do if the node was restored while the core was off.
+    pub(crate) alone: Alone,
     /// The connector, or `None` if the node only witnesses.
     connector: Option<Arc<dyn Payloads>>,
     pub(crate) checker: Arc<Checker>,
@@ -111,6 +114,7 @@ impl Exchange {
             quorums,
             branch_points,
             probes: Probes::default(),
+            alone: Alone::default(),
             starts: starts::Starts::default(),
             ledgers,
             connector,
@@ -155,13 +159,22 @@ impl Exchange {
     /// node that is further ahead.
     pub fn is_settled(&self, partition: &Partition) -> bool {
         let long_enough = self.started.elapsed().min(self.ledgers.consensus.serving_for()) > SETTLED_AFTER;
-        long_enough && !partition.replica.progress().borrow().behind
+        let lacks_takeover = self.alone.is_under_way() && !partition.topic.is_at_home();
+        long_enough && !lacks_takeover && !partition.replica.progress().borrow().behind
     }
 
     /// Whether clients may know of more records than this node has, because the node is not settled or the partition
     /// has moved.
     pub fn may_trail(&self, partition: &Partition) -> bool {
         !self.is_settled(partition) || self.redirects.may_trail(partition)
+    }
+
+    /// Fails for a shared partition of a node that was restored alone, until it has rejoined or its operator confirms.
+    pub fn check_rejoined(&self, partition: &Partition) -> Result<(), Refusal> {
+        match self.alone.lets_clients_read(&self.ledgers.consensus, partition.topic.id) {
+            Some(false) => Err(Refusal::NotRejoined),
+            Some(true) | None => Ok(()),
+        }
     }
 
     /// Checks that the organisation can read a partition now.
@@ -171,6 +184,7 @@ impl Exchange {
         if !self.ledgers.trades {
             return Err(Refusal::TopicDenied);
         }
+        self.check_rejoined(partition)?;
         // The owner's grant allows reading, but the partition has not applied that grant yet.
         if !may_read(&config, org) {
             return Err(Refusal::GatewayBehind);

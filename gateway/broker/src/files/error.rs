@@ -58,6 +58,7 @@ impl From<Failure> for FileError {
             | Refusal::InvalidRequest => (Invalid, "the topic cannot be created with these settings"),
             Refusal::BatchTooLarge => (Invalid, "the connector's store does not accept chunks of 1 MiB"),
             Refusal::PartnerHeld => (Unavailable, "the topic's owner has placed a hold: see `waybill hold`"),
+            Refusal::NotRejoined => (Unavailable, waybill_node::ledgers::NOT_REJOINED),
             Refusal::PayloadUnreachable => (Unavailable, "the file's sender does not serve it now"),
             Refusal::PayloadDamaged | Refusal::KeyLost => (Unavailable, "a piece of the file, or its key, is damaged"),
             Refusal::StoreUnavailable => (Unavailable, "the connector's store is failing: see the node's log"),

@@ -23,6 +23,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_groups::group::Leave;
 use waybill_ledger::organisation::{AclOperation, Command, CommitOffsets, CommittedOffset, OffsetCommit};
+use waybill_node::backup::Alone;
 use waybill_node::backup_ends::{self, BackupEnds};
 use waybill_node::coordination::CoordinatorState;
 use waybill_node::ledgers::Ledgers;
@@ -50,12 +51,13 @@ pub struct Asking<'a> {
 }
 
 /// Starts the time for which the backup's ends are in force when this node first coordinates, and ends it. Runs until
-/// the node stops, and must not begin before the node serves reads.
-pub async fn run(ledgers: &Ledgers, groups: &Coordinator, probes: &Probes) {
+/// the node stops, and must not begin before the node serves reads. At a node that was restored `alone`, the time
+/// starts only once it has rejoined.
+pub async fn run(ledgers: &Ledgers, groups: &Coordinator, probes: &Probes, alone: &Alone) {
     let mut state = groups.state();
     while state.wait_for(|state| matches!(state, CoordinatorState::Active(_))).await.is_ok() {
         probes.forget_outdated();
-        if let Some(record) = BackupEnds::load(ledgers.organisation()) {
+        if let Some(record) = BackupEnds::load(ledgers.organisation()).filter(|_| !alone.is_under_way()) {
             let now_ms = ledgers.now_ms();
             // A time in the future comes from a clock that has since been corrected.
             let command = match record.serves_since_ms.filter(|since_ms| *since_ms <= ledgers.access_ms()) {

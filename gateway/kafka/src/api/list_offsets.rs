@@ -110,6 +110,7 @@ pub(super) async fn of_partition(
         of_events(events, wanted, context.version).await
     } else {
         let partition = exchange.partition(topic, wanted.partition_index)?;
+        exchange.check_rejoined(&partition)?;
         find(exchange, context, &partition, wanted, isolation, deadline).await
     }
 }

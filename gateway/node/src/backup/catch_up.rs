@@ -17,6 +17,7 @@
 //!
 //! After catching up, the node ends the Kafka transactions that the lost node left open.
 
+use super::Alone;
 use crate::ledgers::is_executed;
 use crate::participation;
 use futures_util::stream::{self, StreamExt};
@@ -107,7 +108,7 @@ impl RestoreState {
 /// The [`RestoreState`] of a running node, shared between clones. The default value stands for a node that was not
 /// restored.
 #[derive(Clone, Default)]
-pub struct RestoreCatchUp(Option<Arc<Shared>>);
+pub struct RestoreCatchUp(Option<Arc<Shared>>, Alone);
 
 struct Shared {
     dir: PathBuf,
@@ -123,18 +124,29 @@ impl RestoreCatchUp {
     pub fn load(dir: &Path) -> io::Result<Self> {
         match RestoreState::load(dir)? {
             Some(state) if !state.is_finished => Err(io::Error::other(RestoreState::UNFINISHED)),
-            state => Ok(state.map(|state| Self::new(dir, state)).unwrap_or_default()),
+            state => Ok(RestoreCatchUp(state.and_then(|state| Self::new(dir, state).0), Alone::load(dir)?)),
         }
     }
 
     /// Starts from the given state, and saves it in `dir` after each change.
     pub fn new(dir: &Path, state: RestoreState) -> Self {
-        RestoreCatchUp(Some(Arc::new(Shared {
+        let shared = Shared {
             dir: dir.to_owned(),
             state: state.into(),
             knows_erasures: RwLock::default(),
             saving: parking_lot::Mutex::default(),
-        })))
+        };
+        RestoreCatchUp(Some(Arc::new(shared)), Alone::default())
+    }
+
+    /// What is left to do if the node was restored while the core was off.
+    pub fn alone(&self) -> &Alone {
+        &self.1
+    }
+
+    /// Withholds these partitions again, because they are about to be rewound.
+    pub async fn fall_behind(&self, ledgers: Vec<LedgerId>) -> io::Result<()> {
+        self.change(|state| state.behind.extend(ledgers)).await
     }
 
     /// The node whose backup this one was restored from.
@@ -235,7 +247,7 @@ impl RestoreCatchUp {
                 continue;
             }
             // A ledger that has lost its replicas sequences nothing until it is taken over.
-            if roster.has_lost(&replica.reader.membership()) {
+            if roster.has_lost(&replica.reader.membership()) || system.is_frozen(replica.ledger.topic) {
                 continue;
             }
             // The other replicas would treat an entry from a former reader as an attack.
@@ -262,7 +274,7 @@ impl RestoreCatchUp {
             may_have_sent(&replica.reader, node.org()) || replica.reader.involved().senders.contains(node.org())
         };
         let is_current = !node.has_unstarted() && !self.behind(node).iter().any(is_written);
-        end_txns(node, &state, is_current || state.is_confirmed).await && is_current
+        end_txns(node, &state, self.1.may_abort(node, is_current) || state.is_confirmed).await && is_current
     }
 
     fn behind(&self, node: &Node) -> Vec<ReplicaHandle> {

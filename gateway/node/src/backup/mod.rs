@@ -16,7 +16,9 @@
 //! | `results` | what the last run has come to in each destination, and the alerts about that |
 //! | `schedule` | when a destination needs a run besides the nightly one |
 //! | `catch_up` | what a successor must catch up on before it serves partners or hands out received batches |
+//! | `alone` | the state of a successor that was made while the core was off, until it has rejoined |
 
+mod alone;
 mod catch_up;
 mod chain;
 mod evidence;
@@ -29,6 +31,7 @@ mod run;
 mod schedule;
 mod selection;
 
+pub use alone::{ALONE_FILE, Alone, AloneState, Gaps};
 pub use catch_up::{INHERITED_BACKUP_FILE, RestoreCatchUp, RestoreState, may_have_sent, takeovers_since};
 pub use format::{
     BackupRequest, Batches, BeforeCut, Blocks, Chain, Evidence, Frame, Index, IndexError, Kept, Lacking, LastBlock,

@@ -411,7 +411,7 @@ impl Run {
         let own = self.of.files.clone();
         let s3_key =
             self.of.identity.dir().map(|dir| OwnFile { name: S3_KEY_FILE.into(), path: dir.join(S3_KEY_FILE) });
-        let removal = self.of.dir.join(REMOVAL_FILE);
+        let dir = self.of.dir.clone();
         let reading = spawn_blocking("backup", move || {
             let mut files = BTreeMap::new();
             for OwnFile { name, path } in own.into_iter().chain(s3_key.filter(|key| key.path.exists())) {
@@ -421,8 +421,8 @@ impl Run {
                     waybill_identity::key_file::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
                 files.insert(name, content.into());
             }
-            if let Some(noted) = waybill_storage::files::load(&removal)? {
-                files.insert(REMOVAL_FILE.into(), noted.into());
+            for name in [REMOVAL_FILE, super::ALONE_FILE] {
+                files.extend(waybill_storage::files::load(&dir.join(name))?.map(|noted| (name.into(), noted.into())));
             }
             files.extend(global.export_extract()?.map(|extract| (EXTRACT_FILE.into(), extract)));
             Ok(State { organisation, changes: global.network_changes()?, files })

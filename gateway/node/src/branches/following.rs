@@ -162,6 +162,15 @@ impl Follower {
         self.cost.lock().clone()
     }
 
+    /// Keeps branches of halted replicas that no other organisation has seen, and has the next start carry out the
+    /// rewinds. The payloads of `released` are destroyed only after that, so a crash never costs a record.
+    pub async fn set_aside(&self, kept: &[Branch], released: &[Branch], rewinds: &Rewinds) -> Result<(), Failure> {
+        let _turn = self.pending.lock().await;
+        self.branches.keep(kept).await?;
+        self.rewinds.store(rewinds).await?;
+        self.branches.release_payloads(released).await
+    }
+
     fn node(&self) -> &Node {
         &self.branches.ledgers.consensus
     }

@@ -30,7 +30,7 @@ pub async fn is_the_only_way(
     let system = ledgers.system();
     let roster = system.roster();
     if system.is_at_home(topic.id) || roster.organisations_ever().all(|org| !roster.has_left(org)) {
-        return Ok(system.is_frozen(topic.id));
+        return Ok(system.is_left_behind(topic.id));
     }
     let mut senders = BTreeSet::<OrgId>::new();
     visit(ledgers, ledger, offsets.clone(), |entry| _ = senders.insert(entry.sender.clone())).await?;

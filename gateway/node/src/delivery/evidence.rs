@@ -185,7 +185,12 @@ impl NodeLedgers for EvidenceLedgers {
     }
 
     fn withholds_received(&self, ledger: LedgerId) -> bool {
-        self.2.withholds_received(ledger)
+        let may_read = self.2.alone().lets_clients_read(&self.0, ledger.topic);
+        may_read.map_or_else(|| self.2.withholds_received(ledger), |may_read| !may_read)
+    }
+
+    fn withholds_sent(&self, ledger: LedgerId) -> bool {
+        self.2.alone().lets_clients_read(&self.0, ledger.topic) == Some(false)
     }
 
     fn sealing_key(&self, node: NodeId) -> Option<SealingKey> {

@@ -68,7 +68,7 @@ fn can_submit(node: &Node, replica: &ReplicaHandle) -> bool {
 /// Why nobody will sequence our entries on a ledger again, although its topic is not deleted.
 fn abandoned(node: &Node, ledger: LedgerId) -> Option<&'static str> {
     let system = node.global().system();
-    if system.is_frozen(ledger.topic) {
+    if system.is_left_behind(ledger.topic) {
         return Some("this organisation has been removed from the network");
     }
     let roster = system.roster();

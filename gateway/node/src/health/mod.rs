@@ -136,7 +136,7 @@ impl Monitor {
         let warnings = [
             is_removed.then(|| Problem::removed(node.org())),
             (!away.is_empty()).then(|| Problem::peers_away(&away)),
-            (!is_removed && self.lacks_quorum(&peers)).then(Problem::no_quorum),
+            (!system.roster().are_we_alone() && self.lacks_quorum(&peers)).then(Problem::no_quorum),
             (!node.reaches_organisation_majority()).then(Problem::no_majority),
             (!unwritable.is_empty()).then(|| Problem::unwritable(&unwritable, node.org())),
             (!wrong_clocks.is_empty()).then(|| Problem::peer_clocks(&wrong_clocks)),
@@ -148,7 +148,8 @@ impl Monitor {
             adopting.as_deref().map(Problem::adopting),
             (shortfall.awaited + shortfall.at_partners > 0).then(|| Problem::payloads_missing(shortfall)),
             (shortfall.lost > 0).then(|| Problem::payloads_lost(shortfall.lost)),
-            (!reopening.is_empty()).then(|| Problem::restored(&withheld, &reopening)),
+            (!reopening.is_empty() && !system.awaits_rejoining(LedgerId::SYSTEM.topic))
+                .then(|| Problem::restored(&withheld, &reopening)),
             self.audit_log_fails.load(Ordering::Relaxed).then(Problem::audit_log_failing),
             (!stalled.is_empty()).then(|| Problem::stalled(stalled)),
             node.time().doubt().map(|doubt| Problem::time_doubted(doubt, self.ledgers.now_ms())),

@@ -55,6 +55,8 @@ pub enum Kind {
     Copying,
     /// The node's organisation has been removed from the network, and the node runs on alone.
     Removed,
+    /// The node was restored while the core was off, and has yet to rejoin, or to take over its shared partitions.
+    Alone,
     /// Other nodes are not connected.
     PeersAway,
     /// Too few replicas are connected to sequence anything on the system ledger.
@@ -163,6 +165,27 @@ impl Problem {
     /// Each sentence says what the replacement of one node waits for.
     pub fn replacing(sentences: Vec<String>) -> Self {
         Self::new(Kind::Replacing, some_of(sentences))
+    }
+
+    /// Describes a node that has not rejoined. `waits_for` says why not, and what to do.
+    pub fn alone(is_confirmed: bool, waits_for: impl fmt::Display) -> Self {
+        let clients = match is_confirmed {
+            true => "Our own clients can read the shared topics as the backup has them",
+            false => "`waybill restore --confirm` lets our own clients read the shared topics as the backup has them",
+        };
+        let text = format!(
+            "this node was restored while the core was off, and runs alone with its private topics and receipts. It signs \
+             and serves nothing shared. {clients}. To rejoin, it waits for {waits_for}"
+        );
+        Self::new(Kind::Alone, text)
+    }
+
+    /// Describes a node that has rejoined, and has shared partitions left to take over.
+    pub fn rejoined(waits_for: impl fmt::Display) -> Self {
+        Self::new(
+            Kind::Alone,
+            format!("this node has rejoined. To take over its shared partitions, it waits for {waits_for}"),
+        )
     }
 
     pub(super) fn audit_log_failing() -> Self {

@@ -219,6 +219,9 @@ fn is_cut_off(node: &Node, system: &SystemState, topic: &Topic) -> bool {
 /// Waits for [`is_in_force`]. The error is for the producer.
 pub async fn await_in_force(node: &Node, replica: &ReplicaHandle, deadline: Instant) -> Result<(), &'static str> {
     let system = node.global().system();
+    if system.awaits_rejoining(replica.ledger.topic) {
+        return Err(crate::ledgers::NOT_REJOINED);
+    }
     if system.topic(replica.ledger.topic).is_some_and(|topic| is_cut_off(node, &system, topic)) {
         return Err("this node has left the network, so its batches would reach nobody");
     }

@@ -1,7 +1,7 @@
 //! Submits changes to the system ledger, but only while a quorum of its replicas is connected.
 
 use super::member_limits;
-use crate::ledgers::Ledgers;
+use crate::ledgers::{Ledgers, NOT_REJOINED};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_consensus::replica::{SubmitError, executed_by};
@@ -44,6 +44,9 @@ fn awaited(ledgers: &Ledgers) -> Vec<Member> {
 /// quorum is back.
 pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
     check_in_network(ledgers)?;
+    if ledgers.system().roster().are_we_unadmitted() {
+        return Err(Failure::new(Refusal::RequestTimedOut, format!("nothing was changed: {NOT_REJOINED}")));
+    }
     member_limits::check_change(ledgers, &change)?;
     if let Some(rejection) = foreseen_beyond_limit(ledgers, &change) {
         return Ok(Outcome::Rejected(rejection));

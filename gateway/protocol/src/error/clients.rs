@@ -93,6 +93,7 @@ const HANDLERS: &[Handler] = &[
             Refusal::FencedLeaderEpoch,
             Refusal::UnknownLeaderEpoch,
             Refusal::GatewayBehind,
+            Refusal::NotRejoined,
             Refusal::PartnerHeld,
             Refusal::StoreUnavailable,
             Refusal::PayloadDamaged,
@@ -129,6 +130,7 @@ const HANDLERS: &[Handler] = &[
             Refusal::StoreUnavailable,
             Refusal::PayloadDamaged,
             Refusal::PayloadUnreachable,
+            Refusal::NotRejoined,
             Refusal::PartnerHeld,
         ],
         java: AfterAllBut(&[Kafka::TopicAuthorizationFailed]),
@@ -345,6 +347,7 @@ fn exceptions_for_administrators_are_retriable_when_the_cause_passes() {
         Refusal::LimitReached,
         Refusal::OnlyCompacted,
         Refusal::GatewayBehind,
+        Refusal::NotRejoined,
     ] {
         let passes = refusal.retriability() == Retriability::Retriable;
         assert_eq!(RETRIABLE.contains(&refusal.kafka()), passes, "{refusal:?}: {:?}", refusal.kafka());

@@ -107,6 +107,7 @@ impl Refusal {
             | Self::PayloadUnreachable
             | Self::OriginalGone
             | Self::GatewayBehind
+            | Self::NotRejoined
             | Self::PartnerHeld
             | Self::NotLeader
             | Self::FencedLeaderEpoch

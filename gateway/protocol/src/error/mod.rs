@@ -100,6 +100,8 @@ pub enum Refusal {
     /// This gateway's node has not executed as far as the requested offset. This is never reported as out of range,
     /// which would make consumers reset their position.
     GatewayBehind,
+    /// The node was restored while the core was off, and serves no shared topic until it has rejoined.
+    NotRejoined,
     /// The offset is below the first or beyond the last one.
     OffsetOutOfRange,
     /// This node is no longer a gateway for the partition.
@@ -273,7 +275,7 @@ impl Refusal {
                 Kafka::KafkaStorageError
             }
             Self::KeyLost => Kafka::ResourceNotFound,
-            Self::GatewayBehind | Self::PartnerHeld => Kafka::OffsetNotAvailable,
+            Self::GatewayBehind | Self::NotRejoined | Self::PartnerHeld => Kafka::OffsetNotAvailable,
             Self::OffsetOutOfRange => Kafka::OffsetOutOfRange,
             Self::NotLeader => Kafka::NotLeaderOrFollower,
             Self::FencedLeaderEpoch => Kafka::FencedLeaderEpoch,

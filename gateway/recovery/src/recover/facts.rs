@@ -135,6 +135,8 @@ pub struct Status {
     pub reopened_grants: Vec<String>,
     /// What it would lose by leaving its branches.
     pub branches: BranchCost,
+    /// If it runs alone: how many topics it has used as private ones, although a lost node had shared them.
+    pub conflicts: usize,
 }
 
 /// A problem of a running node.
@@ -270,6 +272,8 @@ pub(super) struct Upkeep {
     pub quorumless: usize,
     /// How many would have none without the other nodes.
     pub quorumless_alone: usize,
+    /// Whether the node was restored while the core was off, and has yet to finish rejoining.
+    pub is_alone: bool,
     /// Whether the network's rules let a takeover choose its gap.
     pub allows_gap: bool,
     /// This machine's time.

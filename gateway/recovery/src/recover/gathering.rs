@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use waybill_consensus::node::Superseded;
 use waybill_consensus::wall_ms;
 use waybill_ledger::genesis::Agreement;
-use waybill_node::backup::{LastBackup, RestoreState};
+use waybill_node::backup::{AloneState, LastBackup, RestoreState};
 use waybill_node::branches::Branch;
 use waybill_node::data_dir;
 use waybill_setup::credentials::NodeKeys;
@@ -158,6 +158,7 @@ impl<'a> Workbench<'a> {
             quorumless: quorumless_without(&BTreeSet::new()),
             quorumless_alone: quorumless_without(&siblings),
             siblings,
+            is_alone: AloneState::load(&self.case()?.directory.process().data_dir)?.is_some(),
             allows_gap: node.global().system().rules().takeovers_have_options(),
             now_ms: node.clock().now_ms(),
             ahead: ahead.map(|(ledger, step)| (copy.named(ledger), step.map(|step| step.last.time_ms))).collect(),

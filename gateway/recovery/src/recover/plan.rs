@@ -40,6 +40,7 @@ pub(super) enum Finding {
     Unfinished,
     Dismissed,
     NeverRun,
+    NotRejoined,
     CertificateEnds {
         end_ms: u64,
     },
@@ -120,6 +121,8 @@ pub enum Request {
     Serve,
     /// Write its branches to files, and follow the takeovers that have left them out.
     LeaveBranches,
+    /// Rejoin the network after a restore without the core, and take over its shared partitions. This needs the root.
+    Rejoin,
 }
 
 /// A repair that a running node needs, and that has to wait until it is stopped.
@@ -170,6 +173,8 @@ pub(super) enum Loss {
     RecordsOfBranches,
     /// A partition of ours that a takeover of the system ledger has left out, under rules that cannot repeat it.
     UnpublishablePartition(String),
+    /// What a node has done alone in so many topics that a lost node had shared.
+    Conflicts(usize),
     SinceBackup,
     /// A loss in the words of an earlier run's plan.
     NamedEarlier(String),

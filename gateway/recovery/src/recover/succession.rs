@@ -173,7 +173,10 @@ async fn rehearse(case: Case<'_>, source: &Source) -> Result<(), Failure> {
     let tasks = Tasks::default();
     let port = case.directory.port(case.directory.load()?.ports).await?;
     let checked = async {
-        restore.ask_around(&rejoin, &placeholder(&source.lost), &later_nodes, &port, &tasks).await?;
+        if let Err(failure) = restore.ask_around(&rejoin, &placeholder(&source.lost), &later_nodes, &port, &tasks).await
+        {
+            (case.say)(format!("{}\n{}", restore.excuse(failure, source, None)?, crate::report::RUNS_ALONE));
+        }
         restore.check_dismissal(&rejoin.agreement(), source, None)?;
         let data = &case.directory.process().data_dir;
         let payloads = case.directory.settings().payloads;

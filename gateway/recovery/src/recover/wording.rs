@@ -68,6 +68,11 @@ impl Finding {
                                    wipe this disk: erasures do not reach it."
                 .into(),
             Finding::NeverRun => "This node has never run: start it.".into(),
+            Finding::NotRejoined => {
+                "This node was restored while the core was off, and rejoins only while it runs: start it, \
+                                     and see `waybill status`."
+                    .into()
+            }
             Finding::CertificateEnds { end_ms } => format!("The node's certificate ends at {}.", utc(*end_ms)),
             Finding::Reset(witness) => {
                 format!("This node was reset to an older copy of its disk: {witness} knows of a history that it lacks.")
@@ -159,6 +164,9 @@ impl Request {
             Request::Serve => {
                 "Serves partners, although an organisation that was off may know of later erasures or revocations."
             }
+            Request::Rejoin => {
+                "Has the network admit the node and dismiss the lost one, restarts the node, and takes over its shared partitions."
+            }
             Request::LeaveBranches => {
                 "Writes those blocks to files with their records and receipts, restarts the node, and follows the takeover."
             }
@@ -213,6 +221,11 @@ impl Loss {
                 "Consumers can no longer read the records of those blocks. Send yours again, and restart their producers."
                     .into()
             }
+            Loss::Conflicts(topics) => format!(
+                "In {} that the lost node had shared, consumers can no longer read the records that this node took. Send them \
+                 again from its branches. A topic that was deleted here is deleted for partners too.",
+                count(*topics, "topic")
+            ),
             Loss::SinceBackup => "What only the lost node knew after its backup.".into(),
             Loss::NamedEarlier(text) => text.clone(),
             Loss::WholeLedger(ledger) => format!(

@@ -67,6 +67,11 @@ impl SystemCopy {
     }
 }
 
+/// The error that the network has not admitted a successor, and may yet do so. Its text is for the operator.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct CoreAway(pub String);
+
 /// The agreement in which `successor` and those that are `kept` are their organisation's only nodes.
 pub fn with_successor(
     agreement: &Agreement,
@@ -121,6 +126,9 @@ impl RejoinClient {
     /// Like `learn`. A list that `has_gaps` does not show in which order the network made its changes, so it can only
     /// extend our list.
     fn learn_from(&self, changes: &[NetworkChange], has_gaps: bool) {
+        if self.is_unadmitted() {
+            return;
+        }
         if !self.are_we_removed() {
             self.learn_of_network(changes, has_gaps);
         }
@@ -134,6 +142,17 @@ impl RejoinClient {
     /// Whether our organisation has been removed from the network, so that only its root has a say.
     pub fn are_we_removed(&self) -> bool {
         self.known().agreement.roster().are_we_removed()
+    }
+
+    /// Gives the network up for now. No other organisation is called any more, and nobody is told of the successor.
+    pub fn go_on_alone(&self) {
+        let agreement = &mut self.known().agreement;
+        *agreement = agreement.clone().unadmitted();
+    }
+
+    /// Whether the successor is to [run alone](Self::go_on_alone), and to rejoin later.
+    pub fn is_unadmitted(&self) -> bool {
+        self.known().agreement.roster().are_we_unadmitted()
     }
 
     fn learn_of_network(&self, changes: &[NetworkChange], has_gaps: bool) {
@@ -170,7 +189,7 @@ impl RejoinClient {
     /// Whether the system ledger must be re-created, because it has no quorum without the nodes that the successor
     /// replaces.
     pub fn must_recreate(&self, successor: &NodeEntry) -> bool {
-        if self.are_we_removed() {
+        if self.known().agreement.roster().are_we_alone() {
             return false;
         }
         let system = &self.known().system;
@@ -261,7 +280,7 @@ impl RejoinClient {
                 let unheard = roster
                     .must_be_heard(&successor.org)
                     .filter(|org| !known.heard.contains(*org) && is_awaited(roster, org));
-                let is_heard = roster.are_we_removed()
+                let is_heard = roster.are_we_alone()
                     || known.heard.iter().any(|org| roster.is_core(org))
                     || roster.node(successor.id).is_some();
                 (recreates, unheard.map(OrgId::to_string).collect::<Vec<_>>(), is_heard)
@@ -271,9 +290,7 @@ impl RejoinClient {
                 true if unheard.is_empty() && (is_heard || Instant::now() >= listens_until) => return Ok(()),
                 true if unheard.is_empty() => {}
                 _ if Instant::now() < deadline => {}
-                false => {
-                    return Err(format!("no node of the core answers:{failures}\nRun this again when one does").into());
-                }
+                false => return Err(CoreAway(format!("no node of the core answers:{failures}")).into()),
                 true => {
                     let names = unheard.join(", ");
                     let list = unheard.join(",");
@@ -298,6 +315,9 @@ impl RejoinClient {
 
     /// Calls the core or, if the system ledger is lost, everybody. Returns a line for each failure.
     pub async fn call_others(&self, successor: &NodeEntry, route: Route) -> String {
+        if self.is_unadmitted() {
+            return String::new();
+        }
         let calls_all = self.must_recreate(successor);
         let roster: Roster = self.known().agreement.roster().clone();
         let parts = roster.parts().filter(|part| calls_all || roster.are_we_removed() || roster.is_core(&part.org.id));
@@ -357,10 +377,13 @@ impl Side for RejoinClient {
         let known = self.known();
         let Known { agreement, system, .. } = &*known;
         let own = &self.root.part().org.id;
+        // The changes of a node that runs alone would stop the lost node, or admit this one unprepared.
+        let told =
+            if agreement.roster().are_we_unadmitted() { agreement.split_changes().0 } else { agreement.changes() };
         let view = |(org, _): (&OrgId, _)| NetworkView {
             changes: match known.hides_members() && org != own && !agreement.roster().is_core(org) {
-                true => changes_shown_to(org, &agreement.genesis.roster(), agreement.changes()),
-                false => agreement.changes().to_vec(),
+                true => changes_shown_to(org, &agreement.genesis.roster(), told),
+                false => told.to_vec(),
             },
             system: system.clone(),
             responding: Vec::new(),

@@ -81,7 +81,7 @@ impl RejoinServer {
         loop {
             waybill_tasks::tick(SEEK_EVERY).await;
             let is_missed = self.ledgers.system().rules().know_backups() && !registry::reaches_system(&self.ledgers);
-            if !is_missed {
+            if !is_missed || node.roster().are_we_unadmitted() {
                 continue;
             }
             let replicas = node.system_replicas();
@@ -238,6 +238,10 @@ impl Side for RejoinServer {
     fn hear(&self, from: PublicKey, view: NetworkView) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             let node = &self.ledgers.consensus;
+            if node.roster().are_we_unadmitted() {
+                // The network's changes know nothing of this node, so any of ours would seem to dismiss it.
+                return Ok(());
+            }
             let departure = self.removal.find(node, view.changes.clone()).await;
             // The roster is read first, since it must not be newer than the recorded changes.
             let ours = self.ledgers.system();

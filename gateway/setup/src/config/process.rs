@@ -16,7 +16,7 @@ use waybill_consensus::node::SmallFile;
 use waybill_identity::{Directory, Identity, IdentityError};
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError};
 use waybill_ledger::roster::Roster;
-use waybill_node::backup::{OwnFile, REMOVAL_FILE, RestoreState};
+use waybill_node::backup::{AloneState, OwnFile, REMOVAL_FILE, RestoreState};
 use waybill_node::listener::Address;
 use waybill_types::{Codec, NetworkChange, OrgId};
 
@@ -245,11 +245,23 @@ impl ProcessConfig {
     }
 
     /// Returns the agreement as `org` [sees](Agreement::seen_by) it. If the organisation has been removed from the
-    /// network, that includes the changes that are noted in the data directory.
+    /// network, or was restored alone, that includes the changes that are noted in the data directory.
     pub(crate) fn seen_by(&self, agreement: Agreement, org: &OrgId) -> std::io::Result<Agreement> {
         let file = self.data_dir.join(REMOVAL_FILE);
         let noted: Option<Vec<NetworkChange>> = SmallFile::new(file).try_load()?;
-        Ok(agreement.seen_by(org, &noted.unwrap_or_default()))
+        let seen = agreement.seen_by(org, &noted.unwrap_or_default());
+        let Some(state) = AloneState::load(&self.data_dir)? else { return Ok(seen) };
+        let alone = state.agreement(&seen).map_err(std::io::Error::other)?;
+        Ok(match state.is_admitted() {
+            false => alone,
+            true if seen.roster().are_we_removed() => seen,
+            true => seen.admitted_after(&alone),
+        })
+    }
+
+    /// How a node with these settings dials other organisations.
+    pub fn route_of(&self, node: &waybill_types::NodeEntry) -> waybill_transport::Route {
+        Ports::of(node, self.uses_proxy).route
     }
 
     /// The genesis file as the node whose keys are here sees it.

@@ -51,6 +51,9 @@ use waybill_types::{NodeId, OrgId, OrganisationNodes};
 /// The range of new nodes' numbers. They are drawn at random, so that nodes which join through different inviters need
 /// no coordination. Lower numbers are left for operators who choose them by hand.
 const NUMBERS: Range<u32> = 100_000..1_000_000;
+/// The numbers of members' successors, which may have to run before they can ask whether a number is free. No other
+/// node is given one of these, and they are too many for two successors to pick the same.
+pub const UNCONTESTED_NUMBERS: Range<u32> = 100_000_000..1_000_000_000;
 
 /// The subdirectory for copies of the files that inherited or restored settings name.
 const NAMED_FILES: &str = "files";
@@ -357,11 +360,16 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> SetupError + use<> {
 
 /// A number that no node of the network has or had.
 pub fn free_number(roster: &Roster) -> Result<NodeId, CredentialsError> {
+    free_number_in(NUMBERS, roster)
+}
+
+/// Like [`free_number`], within a range.
+pub fn free_number_in(numbers: Range<u32>, roster: &Roster) -> Result<NodeId, CredentialsError> {
     loop {
         let random = generate(&SystemRandom::new());
         let random =
             random.map_err(|_| CredentialsError::Make("the system's random number generator failed".into()))?;
-        let id = NodeId(NUMBERS.start + u32::from_be_bytes(random.expose()) % (NUMBERS.end - NUMBERS.start));
+        let id = NodeId(numbers.start + u32::from_be_bytes(random.expose()) % (numbers.end - numbers.start));
         if roster.owner(id).is_none() {
             return Ok(id);
         }

@@ -1,6 +1,6 @@
 //! Lets a scenario start and stop nodes.
 
-use super::{Sim, organisation_of};
+use super::{Sim, TASK_LIMIT, organisation_of};
 use crate::kafka;
 use crate::system::Machine;
 use std::collections::BTreeMap;
@@ -18,6 +18,8 @@ use waybill_setup::config::{ConnectorConfig, NodeConfig, with_settings};
 
 /// The time that `waybill node` takes to stop, at most.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(8);
+/// How long a command that has made its node restart usually runs on.
+const COMMAND_ENDS_WITHIN: Duration = Duration::from_secs(1);
 const NOT_STARTED: &str = "the node does not start";
 const CONNECTOR_CONFIG: &str = "connector.toml";
 
@@ -163,6 +165,24 @@ impl Sim {
             self.note(format_args!("{name} has exited"));
             self.end_process(name);
             if restarts {
+                self.spawn(name);
+            }
+        }
+    }
+
+    /// Lets time pass while a command runs on a machine, and starts the node there again if it has ended to do so.
+    ///
+    /// Ending the node's process would end the command too, so that is left out if the command does not end first.
+    pub(super) fn restart_beside<T>(&mut self, name: &str, command: &JoinHandle<T>) {
+        let deadline = self.now() + TASK_LIMIT;
+        let mut has_run_at = self.now();
+        while !command.is_finished() && self.now() < deadline {
+            self.step();
+            let node = self.host(name).node.as_ref();
+            if !node.is_some_and(|node| node.task.is_finished() && node.restarts.load(Ordering::Relaxed)) {
+                has_run_at = self.now();
+            } else if self.now() > has_run_at + COMMAND_ENDS_WITHIN {
+                self.host(name).node = None;
                 self.spawn(name);
             }
         }

@@ -120,6 +120,38 @@ impl Sim {
         said
     }
 
+    /// Like [`restore`](Self::restore), for a member's only node while no node of the core runs. The successor then
+    /// runs alone. It has its root, so it [rejoins](Self::wait_until_rejoined) by itself once the core is back.
+    #[track_caller]
+    pub fn restore_alone(&mut self, name: &str) -> String {
+        self.lose_disk(name);
+        let said = self.try_restore(name, "--wait 5").result();
+        let said = said.unwrap_or_else(|said| panic!("the restore has failed: {said}"));
+        assert!(said.contains("runs ALONE"), "the core has admitted the successor: {said}");
+        self.start(&[name]);
+        said
+    }
+
+    /// Waits until a node that was restored alone has rejoined, and has taken over its shared partitions. Whenever the
+    /// node names `waybill recover --yes`, that is run, with the options that the node names.
+    #[track_caller]
+    pub fn wait_until_rejoined(&mut self, name: &str) {
+        self.eventually(&format!("{name} has rejoined"), |sim| {
+            let (status, health) = sim.try_get(name, "/readyz").ok_or("it does not answer")?;
+            let is_its = |line: &&str| line.contains("runs alone") || line.contains("has rejoined");
+            let Some(problem) = health.lines().find(is_its) else {
+                return if status == 200 { Ok(()) } else { Err(health) };
+            };
+            if problem.contains("`waybill recover --yes") {
+                let advice = problem.split("try again, or use --without ").skip(1);
+                let without =
+                    String::from_iter(advice.flat_map(|it| it.split(' ').next()).map(|it| format!(" --without {it}")));
+                sim.try_waybill(name, &format!("recover --yes --root {}.root{without}", organisation_of(name)));
+            }
+            Err(health)
+        });
+    }
+
     /// `waybill restore` alone.
     pub fn try_restore(&mut self, name: &str, options: &str) -> Finished {
         self.try_waybill(name, &format!("restore {name}.backup --root {}.root {options}", organisation_of(name)))
@@ -144,6 +176,7 @@ impl Sim {
         self.switch_on(name);
         let command = command::spawn(self.machine(name), &format!("{line} --dir {name}"), Echo::Output);
         self.host(name).runs_command = true;
+        self.restart_beside(name, &command);
         let finished = self.wait_for(command);
         self.host(name).runs_command = false;
         if !self.is_running(name) {

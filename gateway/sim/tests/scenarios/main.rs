@@ -1,6 +1,7 @@
 //! Tests failure scenarios, each on a simulated network of its own.
 
 mod absences;
+mod alone;
 mod archive_sources;
 mod attacks;
 mod backup_runs;

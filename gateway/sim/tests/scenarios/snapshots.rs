@@ -237,7 +237,8 @@ fn a_node_whose_chain_is_unreadable_does_not_take_itself_for_a_copy() {
 #[test]
 fn a_recovery_that_cannot_finish_changes_nothing() {
     scenario(|sim| {
-        sim.two_companies();
+        // A member would go on alone.
+        sim.core(&["acme", "globex"]);
         trade(sim, "globex", "acme", "orders");
         sim.snapshot("globex");
         sim.send("globex", "orders", "b=2");

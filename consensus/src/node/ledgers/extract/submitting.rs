@@ -74,7 +74,7 @@ impl Submitter {
             let system = network.system();
             let is_awaited = !caller.is_closed() || began.elapsed() < UNAWAITED_FOR;
             let can_be_ordered =
-                system.rules().allow(&entry) && system.is_hidden(network.org()) && !system.roster().are_we_removed();
+                system.rules().allow(&entry) && system.is_hidden(network.org()) && !system.roster().are_we_alone();
             let key = system.node(me).filter(|_| is_awaited && can_be_ordered)?.key;
             let cluster = network.global().genesis().system_cluster();
             let replicas = network.system_replicas();

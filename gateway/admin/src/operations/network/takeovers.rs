@@ -166,7 +166,7 @@ fn without(call: &Call) -> Result<BTreeSet<OrgId>, Refused> {
 
 pub(in crate::operations) async fn plan(call: Call) -> Result<Vec<Planned>, Refused> {
     let ledgers = call.ledgers();
-    let plans = ledgers.consensus.plan_takeovers(without(&call)?).await;
+    let plans = call.broker.restore_catch_up.alone().plan_takeovers(&ledgers.consensus, without(&call)?).await;
     let mut planned: Vec<_> = plans.into_iter().map(|(ledger, step)| Planned::new(ledgers, ledger, step)).collect();
     planned.sort_by(|left, right| (&left.topic, left.partition).cmp(&(&right.topic, right.partition)));
     Ok(planned)

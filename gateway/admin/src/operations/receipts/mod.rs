@@ -245,7 +245,8 @@ fn explained(broker: &Broker, id: TopicId, error: ExportError) -> FileError {
     let system = broker.ledgers.system();
     let cause = match system.topic(id) {
         None => "the topic is deleted".to_owned(),
-        Some(_) if system.is_frozen(id) => format!("{org} has been removed from the network"),
+        Some(_) if system.is_left_behind(id) => format!("{org} has been removed from the network"),
+        Some(_) if system.awaits_rejoining(id) => "this node has not rejoined the network yet".to_owned(),
         Some(topic) if topic.allows(org, PartnerOperation::Read, broker.ledgers.access_ms()) => {
             format!("{owner} has placed a hold on {org}'s pulls")
         }

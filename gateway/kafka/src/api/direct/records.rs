@@ -84,6 +84,7 @@ pub fn why_unread(refusal: Refusal) -> &'static str {
     match refusal {
         Refusal::UnknownTopicOrPartition => "there is no such partition",
         Refusal::PayloadUnreachable => "they are withheld, or their sender does not serve them now. It may be offline",
+        Refusal::NotRejoined => waybill_node::ledgers::NOT_REJOINED,
         Refusal::PartnerHeld => "the topic's owner has put our pulls on hold",
         Refusal::TopicDenied => "the topic's owner or its contract denies it",
         Refusal::GatewayBehind | Refusal::NotLeader => "this node is still catching up. Try again",

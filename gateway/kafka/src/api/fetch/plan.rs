@@ -170,7 +170,11 @@ impl Plan {
 pub fn is_transient(refusal: Refusal) -> bool {
     matches!(
         refusal,
-        Refusal::GatewayBehind | Refusal::PartnerHeld | Refusal::PayloadDamaged | Refusal::StoreUnavailable
+        Refusal::GatewayBehind
+            | Refusal::NotRejoined
+            | Refusal::PartnerHeld
+            | Refusal::PayloadDamaged
+            | Refusal::StoreUnavailable
     )
 }
 

@@ -111,7 +111,9 @@ fn for_running_node(facts: &Facts, plan: &mut Plan) -> Result<(), Halt> {
     if status.siblings > 0 && status.connected_siblings == 0 {
         plan.found.push(Finding::NoSiblingConnected);
     }
-    if status.has(Kind::Restored) {
+    // A node that is rejoining catches up and takes over by that step, and serves partners no earlier.
+    let is_alone = status.has(Kind::Alone);
+    if status.has(Kind::Restored) && !is_alone {
         plan.found.extend(status.reopened_grants.iter().cloned().map(Finding::GrantToReopen));
         plan.steps.push(Step::Request(Request::Serve));
         plan.advice.extend((!status.reopened_grants.is_empty()).then_some(Advice::LeaveOutGrants));
@@ -123,7 +125,12 @@ fn for_running_node(facts: &Facts, plan: &mut Plan) -> Result<(), Halt> {
         plan.lost.extend(status.branches.unpublishable.iter().cloned().map(Loss::UnpublishablePartition));
         plan.lost.extend((!status.branches.has_no_records).then_some(Loss::RecordsOfBranches));
     }
-    let later = NEED_A_STOP.into_iter().filter(|(kind, _)| status.has(*kind));
+    if is_alone {
+        plan.steps.push(Step::Request(Request::Rejoin));
+        plan.lost.extend((status.conflicts > 0).then_some(Loss::Conflicts(status.conflicts)));
+    }
+    let later =
+        NEED_A_STOP.into_iter().filter(|(kind, _)| status.has(*kind) && !(is_alone && *kind == Kind::NeedsTakeover));
     plan.steps.extend(later.map(|(_, repair)| Step::AfterStop(repair)));
     if (status.has(Kind::PartitionsHalted) || status.has(Kind::SystemHalted)) && !has_branch {
         plan.steps.push(Step::AfterStop(Repair::Examination));
@@ -273,6 +280,11 @@ fn mend(facts: &Facts, examined: &Examined, plan: &mut Plan) -> Result<(), Halt>
         plan.steps.push(Step::SetTimeBack { ledgers, now_ms: upkeep.now_ms });
     }
 
+    if upkeep.is_alone {
+        // The node's shared partitions look quorumless, but only its rejoining may take them over.
+        plan.found.push(Finding::NotRejoined);
+        return Ok(());
+    }
     let running = upkeep.siblings.iter().find(|node| examined.has_answered(**node));
     let (dismissed, kept, quorumless) = match (options.dismisses_all, running) {
         (true, Some(node)) => return Err(Refusal::SiblingRuns(*node).into()),

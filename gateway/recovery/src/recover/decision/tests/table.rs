@@ -182,6 +182,15 @@ fn a_running_node_gets_requests_and_a_list_of_what_needs_a_stop() {
                 &[Loss::RecordsOfBranches],
             ),
         ),
+        (
+            "a node that is rejoining neither serves early nor has to stop",
+            |it| _ = it.runs_with(&[Kind::Alone, Kind::Restored, Kind::NeedsTakeover]),
+            plan(
+                &reported(&[Kind::Alone, Kind::Restored, Kind::NeedsTakeover]),
+                &[Step::Request(Request::Rejoin)],
+                &[],
+            ),
+        ),
         ("time ahead", |it| _ = it.runs_with(&[Kind::LedgerTime]), later(Kind::LedgerTime, Repair::Time)),
         ("lost blocks", |it| _ = it.runs_with(&[Kind::BlocksLost]), later(Kind::BlocksLost, Repair::Blocks)),
         ("lost replicas", |it| _ = it.runs_with(&[Kind::NeedsTakeover]), later(Kind::NeedsTakeover, Repair::Takeover)),
