@@ -84,6 +84,11 @@ impl OfTopic {
                 lost.extend(missing.map(|level| (partition, offset, format!("{level} {party} in the audit"))));
             }
         }
+        // All stories of a partition share one checkpoint. A further event in any of them needs a later checkpoint,
+        // which may have no witness.
+        let events = |stories: &[Story], partition| -> usize {
+            stories.iter().filter(|story| story.partition == partition).map(|story| story.events.len()).sum()
+        };
         for story in &self.receipt {
             let mut note = |what: String| lost.push((story.partition, story.first_offset, what));
             let first = Seen { partition: story.partition, offset: story.first_offset, number: 0 };
@@ -94,8 +99,7 @@ impl OfTopic {
             for event in story.events.iter().filter(|event| !now.has(&event.level, &event.organisation)) {
                 note(format!("{} {} in the receipt", event.level, event.organisation));
             }
-            // A receipt with further events needs a later checkpoint, which may have no witness.
-            if now.events.len() == story.events.len()
+            if events(&later.receipt, story.partition) == events(&self.receipt, story.partition)
                 && now.countersigned_by.is_empty()
                 && !story.countersigned_by.is_empty()
             {

@@ -178,7 +178,8 @@ fn a_full_disk_excuses_a_receipt_only_with_an_alert_and_only_if_the_record_may_b
 
 #[test]
 fn each_decision_that_the_owners_node_has_forgotten_is_a_finding() {
-    let decisions: [(fn(&mut Log), bool); 5] = [
+    type Decision = fn(&mut Log);
+    let decisions: [(Decision, bool); 5] = [
         (|log| log.retention_ms = Some(60_000), false),
         (|log| log.retention_ms = Some(70_000), true),
         (|log| log.partitions = 2, true),

@@ -49,6 +49,11 @@ fn the_backups_of_release_0_4_restore() {
         assert!(!said.contains("LOST") && !said.contains("NOT taken"), "{name}: {said}");
         follow_newest_rules(&companies);
     }
+    // A member's backup is older than the core's takeover, so a later revocation could be lost at both.
+    for member in [&companies.globex, &companies.initech] {
+        let confirmed = member.says("restore --confirm");
+        assert!(confirmed.contains("reopened: acme may read invoices"), "{confirmed}");
+    }
     known.expect_all(&companies);
     finish_packing(&companies.globex);
     go_on(&companies, &["later"]);
@@ -62,11 +67,9 @@ fn a_backup_over_one_of_release_0_4_restores() {
     let (mut companies, known) = unpack();
     upgrade(&mut companies);
     for name in Companies::NAMES {
-        let machine = companies.of_mut(name);
-        let drill = "restore backup --root node/root --check";
-        assert!(machine.says(drill).contains("An earlier release wrote this backup"), "{name}");
-        machine.says("backup backup");
-        assert!(!machine.says(drill).contains("An earlier release"), "{name}");
+        assert!(companies.drill(name).contains("An earlier release wrote this backup"), "{name}");
+        companies.of(name).says("backup backup");
+        assert!(!companies.drill(name).contains("An earlier release"), "{name}");
         let said = companies.restore(name);
         assert!(!said.contains("LOST") && !said.contains("NOT taken"), "{name}: {said}");
     }

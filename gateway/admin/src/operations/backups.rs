@@ -257,7 +257,7 @@ impl AdminCommand for Confirming {
 async fn confirm(broker: Arc<Broker>, except: Vec<String>) -> Result<String, ConfirmingError> {
     if broker.ledgers.system().awaits_rejoining(waybill_types::LedgerId::SYSTEM.topic) {
         let alone = broker.restore_catch_up.alone();
-        alone.change(|state| state.is_confirmed = true).await.map_err(ConfirmingError::NotStored)?;
+        alone.change(|state| state.is_confirmed = true).await.map_err(ReopeningError::NotStored)?;
         broker.files.read_names_again();
         let done = "our own clients can read the shared topics as the backup has them. No grant is reopened or left out: \
                     partners are served only once this node has rejoined";

@@ -163,9 +163,10 @@ async fn await_replicas(node: &Node, ledgers: Vec<LedgerId>, leader_timeout: Dur
         if blocks < lacking.0 {
             lacking = (blocks, Instant::now());
         }
-        // A member cannot verify these heights, so it gives up once it stops making progress.
-        if node.is_member() && lacking.1.elapsed() > STALL_MAX {
-            return;
+        // A member cannot verify these heights, so it gives up once it stops making progress. So does the core on
+        // ledgers that only members sequence, since one that has revoked our access may never give us their blocks.
+        if lacking.1.elapsed() > STALL_MAX {
+            wanted.retain(|(ledger, _)| !node.is_member() && has_replica_in_core(node, *ledger));
         }
         let Some((first, height)) = wanted.first() else { return };
         if reminded_at.elapsed() >= REMIND_EVERY {
@@ -178,6 +179,12 @@ async fn await_replicas(node: &Node, ledgers: Vec<LedgerId>, leader_timeout: Dur
         }
         sleep(PROGRESS_INTERVAL).await;
     }
+}
+
+fn has_replica_in_core(node: &Node, ledger: LedgerId) -> bool {
+    let roster = node.roster();
+    let replicas = node.replica(ledger).map(|replica| replica.membership());
+    replicas.is_some_and(|it| it.members.iter().any(|replica| roster.role(&replica.org) != Some(Role::Member)))
 }
 
 /// Whether we keep a ledger, lack blocks up to this height, and one of these peers may have them.

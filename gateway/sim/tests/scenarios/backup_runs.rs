@@ -80,6 +80,11 @@ fn a_predecessors_backup_stays_if_a_piece_of_its_successors_comes_back_damaged()
         sim.found("acme");
         sim.back_up("acme");
         sim.restore("acme");
+        // With many pieces, the first is there for several steps before it is read back.
+        for topic in ["a", "b", "c", "d", "e", "f"] {
+            sim.create("acme", topic, &[]);
+            sim.send("acme", topic, "a=1");
+        }
         let inherited = sim.files("acme.backup", "pieces");
         let new_piece = |sim: &Sim| {
             let mut pieces = sim.files("acme.backup", "pieces").into_iter();

@@ -71,7 +71,7 @@ fn a_successor_that_has_not_heard_a_reader_serves_partners_once_its_operator_con
         let said = sim.try_restore("globex", "--without initech --wait 5").result().expect("the restore");
         assert_has(&said, &["Partners get nothing from 1 partition"]);
         sim.start(&["globex"]);
-        sim.shows("globex", "/readyz", "(offers, partition 0): bring back their replicas");
+        sim.shows("globex", "/readyz", "(offers, partition 0): unless that ends when partners are back");
         sim.reads("acme", "orders", "0:a=1");
         sim.reads("globex", "offers", "0:a=1");
         assert_eq!(sim.try_fetch("acme", "offers", 0).unwrap_or_default(), 0);

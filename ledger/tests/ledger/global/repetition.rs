@@ -134,7 +134,8 @@ fn no_owner_can_invent_a_beginning_or_change_who_sequences() {
         change(&mut proof);
         entry.proof = proof.to_bytes();
     }
-    let forgeries: [(&str, fn(&mut RepeatTopic)); 9] = [
+    type Forgery = fn(&mut RepeatTopic);
+    let forgeries: [(&str, Forgery); 9] = [
         ("other replicas", |entry| entry.topic.partitions[0] = vec![NodeId(1)]),
         ("a further partition", |entry| entry.topic.partitions.push(vec![NodeId(GLOBEX)])),
         ("an earlier creation", |entry| entry.created_ms -= 1),

@@ -5,6 +5,7 @@ use crate::common::{GAP, assert_has, holds, trade};
 use crate::receipt_archive;
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 use waybill_sim::{Joining, Protocol, Reset, Sim, scenario};
 
 /// The branch has offsets 1 to 4. After `--gap 1`, the successor uses offsets 2 to 6.
@@ -80,7 +81,11 @@ fn a_kill_right_after_the_point_is_noted_loses_nothing() {
         restore_acme(sim, &["globex"], "--gap 1");
         sim.begin_recovery("globex", "", |_| Path::new("globex/data/branch-points").exists());
         sim.kill_and_restart(&["globex"]);
-        leave_branch(sim, "globex");
+        // The kill may have come too late to keep the node from leaving the branch.
+        sim.eventually("globex has the new records", |sim| {
+            sim.try_waybill("globex", "recover --yes").result()?;
+            has_new_records(sim, "globex")
+        });
         sim.polls(&member(sim, Protocol::Classic, Reset::Latest, "billing"), "v w x y z");
     });
 }
@@ -117,6 +122,8 @@ fn the_owners_groups_go_back_when_recover_leaves_a_branch() {
         sim.snapshot("acme");
         sim.send("acme", "orders", "v=true w=true x=true");
         sim.has_signed("acme", "orders", 3, "received globex");
+        // A reset that loses less than a second goes unnoticed, and ends in a fork.
+        sim.sleep(Duration::from_secs(2));
         sim.stop("globex");
         sim.roll_back("acme");
         sim.start(&["acme"]);
@@ -231,8 +238,10 @@ fn restore_acme(sim: &mut Sim, nodes: &[&str], options: &str) {
 
 fn leave_branch(sim: &mut Sim, name: &str) {
     sim.says(name, "recover --yes", "orders, partition 0");
-    sim.eventually(&format!("{name} has the new records"), |sim| {
-        let read = sim.read(name, "orders");
-        holds(read.as_ref().is_ok_and(|read| read.ends_with("z=new")), read)
-    });
+    sim.eventually(&format!("{name} has the new records"), |sim| has_new_records(sim, name));
+}
+
+fn has_new_records(sim: &mut Sim, name: &str) -> Result<(), String> {
+    let read = sim.read(name, "orders");
+    holds(read.as_ref().is_ok_and(|read| read.ends_with("z=new")), read)
 }
