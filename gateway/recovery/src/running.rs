@@ -156,6 +156,10 @@ impl RestoringNode<'_> {
         let RestoringNode { node, rejoin, .. } = *self;
         let takeovers = node.replica(LedgerId::SYSTEM).map(|it| takeovers_since(&it.reader, 0)).transpose()?;
         let Some(ours) = takeovers.into_iter().flatten().rfind(|takeover| takeover.successor.node == node.id()) else {
+            // Our other nodes have the decisions and publish them, even if they have not linked to this one yet.
+            if !node.reaches_organisation_majority() {
+                return Ok(());
+            }
             return decisions::repeat_lost(&self.ledgers()).await;
         };
         let system = node.global().system();
