@@ -244,8 +244,8 @@ impl Topic {
         (next != *in_force).then(|| Config { version: in_force.version + 1, ..next })
     }
 
-    /// The topic that a system ledger leaf created, published, repeated or added partitions to. `owner` is the organisation of
-    /// the leaf's origin.
+    /// The topic that a system ledger leaf created, published, repeated or added partitions to. `owner` is the
+    /// organisation of the leaf's origin.
     pub fn from_leaf(owner: &OrgId, leaf: &Leaf) -> Option<Topic> {
         match (&leaf.entry, leaf.outcome) {
             (LedgerEntry::System(SystemChange::CreateTopic(create)), Outcome::Recorded) => {

@@ -8,8 +8,8 @@
 //! - The system ledger needs no barrier, because a restore ends only when the node's copy has the change that admits
 //!   the node.
 //! - A ledger that was taken over without some organisation may lack entries that only that organisation knows, so only
-//!   the operator can end the wait there. If that is the system ledger, or hidden members have proved that it was longer,
-//!   all partitions wait.
+//!   the operator can end the wait there. If that is the system ledger, or hidden members have proved that it was
+//!   longer, all partitions wait.
 //! - The operator must also end the wait on a ledger that no longer takes our entries, because its owner has left or
 //!   has ended our access.
 //! - Received batches wait only for their own partition, since an owner that still sequences entries there has not
@@ -194,8 +194,8 @@ impl RestoreCatchUp {
         behind
     }
 
-    /// Whether the operator has [confirmed](Self::confirm) this node's restore. A node that was not restored has nothing
-    /// to wait for, so this is true for it as well.
+    /// Whether the operator has [confirmed](Self::confirm) this node's restore. A node that was not restored has
+    /// nothing to wait for, so this is true for it as well.
     pub fn is_confirmed(&self) -> bool {
         self.0.as_ref().is_none_or(|it| it.state.read().is_confirmed)
     }

@@ -79,7 +79,8 @@ pub(super) fn answer(
 impl Branches {
     /// Asks the unheard partners that are connected, and takes back what they show.
     ///
-    /// A partner of an earlier release cannot answer, so it counts as heard once the operator has confirmed the restore.
+    /// A partner of an earlier release cannot answer, so it counts as heard once the operator has confirmed the
+    /// restore.
     pub(super) async fn hear_partners(&self, is_confirmed: bool, old: &mut OldReleases) -> Result<(), Failure> {
         let node = &self.ledgers.consensus;
         let system = self.ledgers.system();

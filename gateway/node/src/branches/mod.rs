@@ -225,8 +225,8 @@ impl Branches {
         Ok(())
     }
 
-    /// Deletes the exported files with records that the ledger has since erased. It has either skipped their offsets, or
-    /// has the same records there.
+    /// Deletes the exported files with records that the ledger has since erased. It has either skipped their offsets,
+    /// or has the same records there.
     async fn carry_out_erasures(&self) -> Result<(), Failure> {
         let kept = self.state.lock().await.content.clone();
         for content in kept {

@@ -39,8 +39,8 @@ pub(super) struct SystemBranch {
 }
 
 impl SystemBranch {
-    /// Reads the branch, and appends the partitions that become branches with it. `branches` has the system ledger's own
-    /// branch, unless this node has only an extract. This blocks.
+    /// Reads the branch, and appends the partitions that become branches with it. `branches` has the system ledger's
+    /// own branch, unless this node has only an extract. This blocks.
     pub fn read(node: &Node, diverged: &Diverged, branches: &mut Vec<Branch>) -> Result<Self, Failure> {
         let Diverged { takeover, shared, extract } = diverged;
         let global = node.global();
@@ -61,15 +61,15 @@ impl SystemBranch {
             if now.owner_of(ledger.topic) == Some(node.org()) && !decisions.can_repeat_topics {
                 unpublishable.push(describe(&now, ledger));
             }
-            // Its owner may publish the topic again, and we must not then vote for other blocks at the same heights.
+            // The topic's owner may publish it again, and we must not then vote for other blocks at the same heights.
             let has_voted = replica.progress().borrow().member && !replica.membership().is_of_one_organisation();
             if has_voted && after.topic(ledger.topic).is_none() {
                 rewinds.insert(ledger, global.whole_height(ledger));
             }
             branches.push(Branch::after(node, &replica.reader, 0)?);
         }
-        // A node keeps nothing of a deleted topic's replicas but their blocks in the global ledger. The cut of a deleted
-        // topic is not valid for a living one.
+        // A node keeps nothing of a deleted topic's replicas but their blocks in the global ledger. The cut of a
+        // deleted topic is not valid for a living one.
         for ledger in after.topics().filter(|topic| now.is_deleted(topic.id)).flat_map(|topic| topic.ledgers()) {
             let is_cut = global.cut_at(ledger).height > 0;
             rewinds.insert(ledger, if is_cut { 0 } else { global.whole_height(ledger) });

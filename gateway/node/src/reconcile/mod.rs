@@ -550,7 +550,8 @@ impl<'a> Work<'a> {
         acquired
     }
 
-    /// See [`Acquirer::acquire`]. No batch counts as lost while it may still be in a dismissed node's part of our store.
+    /// See [`Acquirer::acquire`]. No batch counts as lost while it may still be in a dismissed node's part of our
+    /// store.
     async fn acquire(self, replica: &'a ReplicaHandle, entries: &[Arc<BatchEntry>]) -> Vec<Result<(), Lack>> {
         let has_all = self.reconciler.adoption.as_ref().is_none_or(|adoption| adoption.has_all());
         let mut acquired = self.acquirer(replica).acquire(entries).await;

@@ -75,7 +75,7 @@ impl Lineage {
         self.with(self.changes[..shared].iter().cloned().chain(signed).collect())
     }
 
-    /// The same organisation with other changes.
+    /// Returns the lineage that these changes give this organisation's founding nodes.
     pub(super) fn with(&self, changes: Vec<NetworkChange>) -> Self {
         Lineage { org: self.org.clone(), founded_with: self.founded_with.clone(), changes }
     }

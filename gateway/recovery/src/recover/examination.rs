@@ -43,7 +43,7 @@ pub(super) struct NodeCopy {
     pub survey: Survey,
     /// The peers that have answered.
     pub answered: BTreeSet<NodeId>,
-    /// Those of them that have left a later question unanswered.
+    /// The peers that answered at first, and then fell silent.
     interrupted: RefCell<BTreeSet<NodeId>>,
     settled: Settled,
 }

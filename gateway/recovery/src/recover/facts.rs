@@ -123,7 +123,7 @@ pub enum Subject {
 /// What a running node says of itself.
 #[derive(Clone, Debug, Default)]
 pub struct Status {
-    /// Its problems, as `/readyz` lists them.
+    /// The node's problems, as `/readyz` lists them.
     pub problems: Vec<Problem>,
     /// How many other nodes its organisation has.
     pub siblings: usize,

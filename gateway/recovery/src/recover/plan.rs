@@ -53,7 +53,7 @@ pub(super) enum Finding {
     BlocksInBackup(Ledger),
     BatchesInBackup(u64),
     SiblingsSilent,
-    /// So many ledgers have lost their quorum.
+    /// The number of ledgers that have lost their quorum.
     Quorumless(usize),
     TimeAhead {
         ledger: Ledger,
@@ -93,7 +93,7 @@ pub enum Step {
     TakeBlocksFromBackup(Vec<Ledger>),
     /// Sets back the time of ledgers that have run ahead.
     SetTimeBack {
-        /// The ledgers.
+        /// The ledgers whose time is later than `now_ms`.
         ledgers: Vec<Ledger>,
         /// This machine's time when the plan was made.
         now_ms: u64,
@@ -102,7 +102,7 @@ pub enum Step {
     TakeOver {
         /// The organisation's other nodes that the root dismisses first.
         dismissed: BTreeSet<NodeId>,
-        /// Those that stay in the network.
+        /// The organisation's other nodes that stay in the network.
         kept: BTreeSet<NodeId>,
         /// How many offsets are skipped.
         gap: u32,

@@ -96,7 +96,6 @@ pub struct Prepared {
 }
 
 impl ProcessConfig {
-    /// `None` if a setting is invalid. `values` records which.
     /// Reads only the data directory from a node's or connector's configuration, so that no other setting has to be
     /// valid.
     pub fn data_dir_in(file: &Path) -> Result<PathBuf, Mistakes> {
@@ -108,6 +107,7 @@ impl ProcessConfig {
         values.read("data.dir", "data", |text| Ok::<_, String>(file.parent().unwrap_or(Path::new("")).join(text)))
     }
 
+    /// `None` if a setting is invalid. `values` records which.
     pub(super) fn read(values: &mut Values, file: &Path) -> Option<Self> {
         let dir = file.parent().unwrap_or(Path::new("")).to_owned();
         let path = |text: &str| Ok::<_, String>(dir.join(text));

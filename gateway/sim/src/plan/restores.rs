@@ -12,7 +12,7 @@ use crate::workload::{Activity, BackedUp};
 
 /// How long erasures and acts go on after the backup.
 const AGE: Duration = Duration::from_secs(6);
-/// The same for a backup to which the system ledger goes back. Members act less often than acme does.
+/// How long acts go on if the system ledger goes back too. This is longer, because members act less often than acme.
 const SYSTEM_LEDGER_AGE: Duration = Duration::from_secs(25);
 /// How long the last of them get to reach a partner.
 const TOLD_WITHIN: Duration = Duration::from_secs(5);

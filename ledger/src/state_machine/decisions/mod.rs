@@ -94,7 +94,7 @@ codec_struct!(NotedEpoch { parent, begun_by, noted_up_to });
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnEntry {
     place: Place,
-    /// Its number, if it is a numbered change of access.
+    /// The entry's number, if it is a numbered change of access.
     number: Option<u64>,
     /// Whether it publishes a private topic.
     is_publication: bool,
@@ -109,7 +109,7 @@ pub enum DecisionStep {
     Note {
         /// The epochs up to the last entry's that may be new.
         epochs: BTreeMap<Digest, NotedEpoch>,
-        /// The entries.
+        /// The entries, in the order of their heights.
         entries: Vec<OwnEntry>,
     },
     /// A node leaves a branch, for the history with these epochs.

@@ -85,8 +85,8 @@ pub fn needs_confirmation(system: &SystemState, lost: &LostChange) -> bool {
     lost.is_inherited && gives_access
 }
 
-/// Whether a change of access must wait until its topic is on the system ledger again. The ledger would refuse a hold on
-/// an unknown topic, and would forget that a partner which the topic was created with has been revoked.
+/// Whether a change of access must wait until its topic is on the system ledger again. The ledger would refuse a hold
+/// on an unknown topic, and would forget that a partner which the topic was created with has been revoked.
 pub(in crate::registry) fn waits_for_topic(system: &SystemState, change: &SystemChange) -> bool {
     let mut missing = system.lost_topics().filter(|topic| system.on_ledger().topic(topic.id).is_none());
     missing.any(|topic| match change {
@@ -273,8 +273,8 @@ fn has_pending_grants(system: &SystemState) -> bool {
     system.queued().next().is_some() || system.lost_changes().iter().any(is_grant)
 }
 
-/// Finds a partner that a change of access names, and that joined in the lost part of the ledger. It may yet be admitted
-/// again.
+/// Finds a partner that a change of access names, and that joined in the lost part of the ledger. It may yet be
+/// admitted again.
 fn unknown_partner<'a>(ledger: &SystemState, change: &'a SystemChange) -> Option<&'a OrgId> {
     let partner = match change {
         SystemChange::AlterAccess(change) => change.added.first()?.partner.as_ref()?,
