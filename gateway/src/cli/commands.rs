@@ -2,9 +2,9 @@
 
 use super::node::{Kind, NodeCommand};
 use super::{
-    CliError, Output, access, alerts, apply, approve, audit, back_up, backup, config, contract, delivery, dev, feed,
-    file, find, fork, group, help, hold, init, install, invite, keys, manual, network, node, org, partner, password,
-    payload, receipt, recover, s3, secure, statement, status, topic,
+    CliError, Output, access, alerts, apply, approve, audit, backup, config, contract, delivery, dev, feed, file, find,
+    fork, group, help, hold, init, install, invite, keys, manual, network, node, org, partner, password, payload,
+    receipt, recover, restore, s3, secure, statement, status, topic,
 };
 use clap::Parser;
 
@@ -111,11 +111,11 @@ pub(super) enum Command {
     /// Back a running node up into a folder or a bucket.
     ///
     /// A later run brings that copy up to date. Only the organisation's root can read it.
-    Backup(back_up::Arguments),
+    Backup(backup::Arguments),
     /// Test a backup with --check. To replace a lost node, begin with `recover`.
     ///
     /// The successor is made in the directory --dir.
-    Restore(backup::RestoreArguments),
+    Restore(restore::RestoreArguments),
     /// After any accident: say what happened and what helps, and do it.
     ///
     /// It also says what would be lost, and changes nothing without --yes.
@@ -174,8 +174,8 @@ impl Command {
             Command::Remove(arguments) => approve::remove(arguments, out),
             Command::Address(arguments) => approve::address(arguments, out),
             Command::Access(arguments) => access::run(arguments, out),
-            Command::Backup(arguments) => back_up::run(&arguments, out),
-            Command::Restore(arguments) => backup::restore(arguments, out),
+            Command::Backup(arguments) => backup::run(&arguments, out),
+            Command::Restore(arguments) => restore::restore(arguments, out),
             Command::Recover(arguments) => recover::run(arguments, out),
             Command::Keys(command) => keys::run(command, out),
             Command::Alerts(arguments) => alerts::run(arguments, out),

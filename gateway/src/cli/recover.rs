@@ -3,9 +3,9 @@
 //! If the node is running, the command asks it over HTTP, and makes only the repairs that need no stop. [`Recover`]
 //! handles a stopped node. Either way, [`decide`] chooses the steps.
 
-use super::backup::{TakeoverArguments, run_with_node};
 use super::client::{Preferred, ask, send};
 use super::rejoin::LoneNode;
+use super::restore::{TakeoverArguments, run_with_node};
 use super::{CliError, NodeArguments, Output};
 use serde_json::json;
 use std::path::PathBuf;

@@ -3,8 +3,8 @@
 //! A node that has its root takes the same steps [by itself](waybill_recovery::rejoin_when_possible).
 
 use super::CliError;
-use super::backup::TakeoverArguments;
 use super::client::{Target, ask};
+use super::restore::TakeoverArguments;
 use super::take_over::sign;
 use std::collections::BTreeSet;
 use std::path::PathBuf;

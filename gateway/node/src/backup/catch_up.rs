@@ -108,7 +108,10 @@ impl RestoreState {
 /// The [`RestoreState`] of a running node, shared between clones. The default value stands for a node that was not
 /// restored.
 #[derive(Clone, Default)]
-pub struct RestoreCatchUp(Option<Arc<Shared>>, Alone);
+pub struct RestoreCatchUp {
+    shared: Option<Arc<Shared>>,
+    alone: Alone,
+}
 
 struct Shared {
     dir: PathBuf,
@@ -124,7 +127,10 @@ impl RestoreCatchUp {
     pub fn load(dir: &Path) -> io::Result<Self> {
         match RestoreState::load(dir)? {
             Some(state) if !state.is_finished => Err(io::Error::other(RestoreState::UNFINISHED)),
-            state => Ok(RestoreCatchUp(state.and_then(|state| Self::new(dir, state).0), Alone::load(dir)?)),
+            state => {
+                let restored = state.map(|state| Self::new(dir, state)).unwrap_or_default();
+                Ok(RestoreCatchUp { alone: Alone::load(dir)?, ..restored })
+            }
         }
     }
 
@@ -136,12 +142,12 @@ impl RestoreCatchUp {
             knows_erasures: RwLock::default(),
             saving: parking_lot::Mutex::default(),
         };
-        RestoreCatchUp(Some(Arc::new(shared)), Alone::default())
+        RestoreCatchUp { shared: Some(Arc::new(shared)), alone: Alone::default() }
     }
 
     /// What is left to do if the node was restored while the core was off.
     pub fn alone(&self) -> &Alone {
-        &self.1
+        &self.alone
     }
 
     /// Withholds these partitions again, because they are about to be rewound.
@@ -151,12 +157,12 @@ impl RestoreCatchUp {
 
     /// The node whose backup this one was restored from.
     pub fn predecessor(&self) -> Option<NodeId> {
-        Some(self.0.as_ref()?.state.read().predecessor)
+        Some(self.shared.as_ref()?.state.read().predecessor)
     }
 
     /// Whether this node has inherited everything that its predecessor's backup from `backup_ms` can contain.
     pub fn has_inherited(&self, backup_ms: u64) -> bool {
-        self.0.as_ref().is_some_and(|it| {
+        self.shared.as_ref().is_some_and(|it| {
             let noted = SmallFile::new(it.dir.join(INHERITED_BACKUP_FILE)).try_load();
             let noted = noted.or_log("no backup of the predecessor counts as inherited");
             noted.is_some_and(|noted| backup_ms <= noted.unwrap_or(it.state.read().backup_ms))
@@ -165,12 +171,12 @@ impl RestoreCatchUp {
 
     /// Whether partners must not be served from this partition yet.
     pub fn withholds(&self, ledger: LedgerId) -> bool {
-        self.0.as_ref().map(|it| it.state.read()).is_some_and(|it| !it.is_confirmed && it.behind.contains(&ledger))
+        self.shared.as_ref().map(|it| it.state.read()).is_some_and(|it| !it.is_confirmed && it.behind.contains(&ledger))
     }
 
     /// Whether the batches that we have received on this partition must still be withheld from everybody.
     pub fn withholds_received(&self, ledger: LedgerId) -> bool {
-        self.withholds(ledger) && self.0.as_ref().is_some_and(|it| !it.knows_erasures.read().contains(&ledger))
+        self.withholds(ledger) && self.shared.as_ref().is_some_and(|it| !it.knows_erasures.read().contains(&ledger))
     }
 
     /// Describes the partitions that this node [withholds](Self::withholds), among those that it follows or has
@@ -180,7 +186,7 @@ impl RestoreCatchUp {
     }
 
     pub(super) fn withheld_ledgers(&self, node: &Node) -> BTreeSet<LedgerId> {
-        let Some(shared) = &self.0 else { return BTreeSet::new() };
+        let Some(shared) = &self.shared else { return BTreeSet::new() };
         let mut behind = shared.state.read().behind.clone();
         behind.retain(|ledger| {
             let has_received = || {
@@ -197,7 +203,7 @@ impl RestoreCatchUp {
     /// Whether the operator has [confirmed](Self::confirm) this node's restore. A node that was not restored has
     /// nothing to wait for, so this is true for it as well.
     pub fn is_confirmed(&self) -> bool {
-        self.0.as_ref().is_none_or(|it| it.state.read().is_confirmed)
+        self.shared.as_ref().is_none_or(|it| it.state.read().is_confirmed)
     }
 
     /// Records the operator's decision to serve partners from now on, even if the node has missed erasures or
@@ -213,7 +219,7 @@ impl RestoreCatchUp {
 
     /// Repeats `round` until the node has caught up on every partition and has ended the lost node's transactions.
     pub async fn run(self, node: Node) {
-        let Some(shared) = &self.0 else { return };
+        let Some(shared) = &self.shared else { return };
         let mut pauses = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         while !self.round(&node).await || !shared.state.read().behind.is_empty() {
             sleep(pauses.pause()).await;
@@ -224,7 +230,7 @@ impl RestoreCatchUp {
     ///
     /// Returns true if the only partitions left are ones that this node does not follow, or only reads.
     pub async fn round(&self, node: &Node) -> bool {
-        let Some(shared) = &self.0 else { return true };
+        let Some(shared) = &self.shared else { return true };
         let roster = node.roster();
         let system = node.global().system();
         let RestoreState { backup_ms, is_confirmed, .. } = *shared.state.read();
@@ -274,16 +280,16 @@ impl RestoreCatchUp {
             may_have_sent(&replica.reader, node.org()) || replica.reader.involved().senders.contains(node.org())
         };
         let is_current = !node.has_unstarted() && !self.behind(node).iter().any(is_written);
-        end_txns(node, &state, self.1.may_abort(node, is_current) || state.is_confirmed).await && is_current
+        end_txns(node, &state, self.alone.may_abort(node, is_current) || state.is_confirmed).await && is_current
     }
 
     fn behind(&self, node: &Node) -> Vec<ReplicaHandle> {
-        let behind = self.0.as_ref().map(|it| it.state.read().behind.clone()).unwrap_or_default();
+        let behind = self.shared.as_ref().map(|it| it.state.read().behind.clone()).unwrap_or_default();
         behind.into_iter().filter_map(|ledger| node.replica(ledger)).filter(is_followed).collect()
     }
 
     async fn change(&self, change: impl FnOnce(&mut RestoreState) + Send + 'static) -> io::Result<()> {
-        let Some(shared) = self.0.clone() else { return Ok(()) };
+        let Some(shared) = self.shared.clone() else { return Ok(()) };
         let saving = spawn_blocking("backup", move || {
             let _one_at_a_time = shared.saving.lock();
             let mut state = shared.state.read().clone();

@@ -241,7 +241,7 @@ impl Reconciler {
         status::answer_siblings(this);
         adoption::answer_siblings(this);
         if let Some(adoption) = &this.adoption {
-            tasks.restarting("adoption", (this.clone(), adoption.clone()), adoption::run);
+            tasks.restarting("adoption", (this.clone(), adoption.clone()), |(this, it)| adoption::run(this, it));
         }
         tasks.restarting(TASK, this.clone(), Self::run);
         tasks.restarting("former-ledgers", this.clone(), former::run);

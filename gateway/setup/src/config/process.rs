@@ -104,12 +104,12 @@ impl ProcessConfig {
     }
 
     fn read_data_dir(values: &mut Values, file: &Path) -> Option<PathBuf> {
-        values.read("data.dir", "data", |text| Ok::<_, String>(file.parent().unwrap_or(Path::new("")).join(text)))
+        values.read("data.dir", "data", |text| Ok::<_, String>(dir_of(file).join(text)))
     }
 
     /// `None` if a setting is invalid. `values` records which.
     pub(super) fn read(values: &mut Values, file: &Path) -> Option<Self> {
-        let dir = file.parent().unwrap_or(Path::new("")).to_owned();
+        let dir = dir_of(file).to_owned();
         let path = |text: &str| Ok::<_, String>(dir.join(text));
         let genesis = values.read("genesis", "genesis.json", path);
         let follows_genesis = values.read("follow.genesis", "false", flag);
@@ -317,4 +317,9 @@ impl ProcessConfig {
             self.wrong("keys", what)
         })
     }
+}
+
+/// The directory from which a configuration's relative paths start.
+fn dir_of(file: &Path) -> &Path {
+    file.parent().unwrap_or(Path::new(""))
 }

@@ -21,7 +21,7 @@ const REST: u32 = 4;
 const REST_MAX: Duration = Duration::from_secs(60);
 
 /// Makes passes until it is cancelled.
-pub(in crate::reconcile) async fn run((reconciler, adoption): (Arc<Reconciler>, Arc<Adoption>)) {
+pub(in crate::reconcile) async fn run(reconciler: Arc<Reconciler>, adoption: Arc<Adoption>) {
     let mut seen = None;
     let mut pauses = Backoff::new(FIRST_PAUSE, IDLE_PAUSE);
     let mut due = Instant::now();

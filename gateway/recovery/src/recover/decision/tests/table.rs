@@ -174,6 +174,30 @@ fn a_running_node_gets_requests_and_a_list_of_what_needs_a_stop() {
             plan(&reported(&[Kind::Restored]), &[Step::Request(Request::Serve)], &[]),
         ),
         (
+            "restored, with a grant that waits",
+            |it| it.runs_with(&[Kind::Restored]).status.reopened_grants.push("a grant".into()),
+            advised(
+                &[reported(&[Kind::Restored]), vec![Finding::GrantToReopen("a grant".into())]].concat(),
+                &[Step::Request(Request::Serve)],
+                &[],
+                &[Advice::LeaveOutGrants],
+            ),
+        ),
+        (
+            "a branch without records costs nothing",
+            |it| it.runs_with(&[Kind::LeftOut]).status.branches.has_no_records = true,
+            plan(&reported(&[Kind::LeftOut]), &[Step::Request(Request::LeaveBranches)], &[]),
+        ),
+        (
+            "a branch with a partition that the rules cannot publish again",
+            |it| it.runs_with(&[Kind::LeftOut]).status.branches.unpublishable.push("orders".into()),
+            plan(
+                &reported(&[Kind::LeftOut]),
+                &[Step::Request(Request::LeaveBranches)],
+                &[Loss::UnpublishablePartition("orders".into()), Loss::RecordsOfBranches],
+            ),
+        ),
+        (
             "a branch, which explains the other problems",
             |it| _ = it.runs_with(&[Kind::LeftOut, Kind::SystemHalted, Kind::NoQuorum]),
             plan(
