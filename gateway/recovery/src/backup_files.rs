@@ -16,7 +16,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 use waybill_connector::backup::{Destination, DestinationError};
 use waybill_node::backup::{BackupRequest, Chain, Index, IndexError, Piece, Signed};
-use waybill_storage::hint::Hint;
 use waybill_types::{Codec, Height, LedgerId, NetworkChange, NodeId, hex};
 
 const INDEX: &str = "waybill-backup";
@@ -86,6 +85,12 @@ pub enum BackupError {
         "{0} is damaged, so the backup there cannot be restored. If it was this node's, `--anew` replaces it with a complete new one"
     )]
     IndexDamaged(String),
+    /// The note of earlier restores from this backup cannot be read.
+    #[error(
+        "{0} is damaged. It names the successors of earlier restores, whose offsets this one must skip. Use another copy \
+         of it, or add --skip-damaged if no such successor has taken records"
+    )]
+    SuccessorsDamaged(String),
     /// A later release has written the index.
     #[error("{0} {reason}: use that release", reason = IndexError::Later)]
     LaterRelease(String),
@@ -163,10 +168,13 @@ impl BackupFiles {
     }
 
     /// Returns the changes that [`note_successor`](Self::note_successor) has stored, without verifying them. A damaged
-    /// file counts as empty.
-    pub(super) async fn successors(&self) -> Result<Vec<NetworkChange>, BackupError> {
+    /// file counts as empty only with `skips_damaged`.
+    pub(super) async fn successors(&self, skips_damaged: bool) -> Result<Vec<NetworkChange>, BackupError> {
         let Some(file) = self.destination.read(SUCCESSORS).await? else { return Ok(Vec::new()) };
-        Ok(Codec::from_bytes(&file).or_log("earlier restores from this backup are not allowed for").unwrap_or_default())
+        match Codec::from_bytes(&file) {
+            Err(_) if skips_damaged => Ok(Vec::new()),
+            decoded => decoded.map_err(|_| BackupError::SuccessorsDamaged(self.path(SUCCESSORS))),
+        }
     }
 
     /// Stores the organisation's changes up to a successor's admission, for another restore from the same backup.

@@ -109,7 +109,7 @@ impl Source {
         let lost = agreement.roster().node(index.node).filter(|_| is_ours).cloned();
         let lost =
             lost.ok_or_else(|| format!("{backup_files} was not written by a node of {}: do not trust it", ours.id))?;
-        let successors = backup_files.successors().await?;
+        let successors = backup_files.successors(skips_damaged).await?;
         let predecessors = backup_files.predecessors_besides(index.node).await?;
         let time_ms = index.time_ms;
         let pieces = Some(Pieces { backup_files, successors, opener, time_ms, skips_damaged, lacking, predecessors });

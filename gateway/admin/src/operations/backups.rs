@@ -140,6 +140,12 @@ pub enum ConfirmingError {
     /// This node was not restored from a backup.
     #[error("this node was not restored from a backup: there is nothing to confirm")]
     NotRestored,
+    /// The node has not rejoined, so its confirmation concerns no grants.
+    #[error(
+        "this node runs alone, so its confirmation reopens no grant, and nothing was changed. Leave out --except, and \
+         end a grant with `waybill access revoke`"
+    )]
+    ExceptWhileAlone,
     /// A grant could not be left out, or the confirmation could not be stored.
     #[error(transparent)]
     Failed(#[from] ReopeningError),
@@ -256,10 +262,13 @@ impl AdminCommand for Confirming {
 
 async fn confirm(broker: Arc<Broker>, except: Vec<String>) -> Result<String, ConfirmingError> {
     if broker.ledgers.system().awaits_rejoining(waybill_types::LedgerId::SYSTEM.topic) {
+        if !except.is_empty() {
+            return Err(ConfirmingError::ExceptWhileAlone);
+        }
         let alone = broker.restore_catch_up.alone();
         alone.change(|state| state.is_confirmed = true).await.map_err(ReopeningError::NotStored)?;
         broker.files.read_names_again();
-        let done = "our own clients can read the shared topics as the backup has them. No grant is reopened or left out: \
+        let done = "our own clients can read the shared topics as the backup has them. No grant is reopened: \
                     partners are served only once this node has rejoined";
         return Ok(done.into());
     }

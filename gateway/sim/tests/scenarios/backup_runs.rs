@@ -75,6 +75,19 @@ fn a_predecessors_backup_stays_through_killed_and_incomplete_runs_and_then_takes
 }
 
 #[test]
+fn a_damaged_note_of_earlier_restores_is_not_taken_for_none() {
+    scenario(|sim| {
+        sim.found("acme");
+        sim.back_up("acme");
+        sim.restore("acme");
+        sim.lose_disk("acme");
+        std::fs::write("acme.backup/waybill-backup.successors", "damaged").expect("a note");
+        assert_has(&sim.try_restore("acme", "").result().expect_err("a refusal"), &["successors is damaged"]);
+        sim.try_restore("acme", "--skip-damaged --dismiss-all").result().expect("a successor");
+    });
+}
+
+#[test]
 fn a_predecessors_backup_stays_if_a_piece_of_its_successors_comes_back_damaged() {
     scenario(|sim| {
         sim.found("acme");
