@@ -3,6 +3,7 @@
 use super::Failure;
 use super::Say;
 use super::payloads::{Imported, Missing};
+use super::running::own_takeover_of_system;
 use super::source::Source;
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_consensus::node::{Node, Obstacle};
@@ -163,10 +164,8 @@ impl Report<'_> {
 /// blocks that would prove the ledger complete, so one that lies can keep a revocation to itself.
 fn name_unproved_grants(node: &Node, say: Say<'_>) -> Result<(), Failure> {
     let system = node.global().system();
-    let Some(replica) = node.replica(LedgerId::SYSTEM).filter(|_| system.hides_members()) else { return Ok(()) };
-    let is_taken_over = takeovers_since(&replica.reader, 0)?.iter().any(|it| it.successor.node == node.id());
     let grants = Vec::from_iter(system.grants_of(node.org()).into_iter().filter(|grant| grant.allow));
-    if is_taken_over && !grants.is_empty() {
+    if system.hides_members() && !grants.is_empty() && own_takeover_of_system(node)?.is_some() {
         say("Check these grants from the backup, since only an honest member shows that you have revoked one:".into());
         grants.iter().for_each(|grant| say(format!("  {}", describe_grant(grant))));
     }

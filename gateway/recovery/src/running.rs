@@ -23,7 +23,7 @@ use waybill_node::registry::decisions;
 use waybill_setup::credentials::Root;
 use waybill_transport::Port;
 use waybill_types::entry::SystemChange;
-use waybill_types::{LedgerId, NodeEntry, OrgId, Takeover};
+use waybill_types::{LedgerId, NetworkChange, NodeEntry, OrgId, Takeover};
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const ASK_EVERY: Duration = Duration::from_secs(1);
@@ -76,6 +76,11 @@ impl RestoringNode<'_> {
                     failures =
                         self.recreate(&agreement).await?.map(|reason| format!("\n  {reason}")).unwrap_or_default()
                             + &failures;
+                } else if node.system_replicas().members.iter().all(|member| member.node == node.id()) {
+                    // This node has outlived the others, and sequences the system ledger alone. Nobody else submits.
+                    for change in self.unrecorded_changes(&agreement)? {
+                        executed_by(deadline, node.submit_change(SystemChange::ChangeNetwork(change))?).await?;
+                    }
                 }
                 // Do not give up while the system ledger is still being fetched.
                 let height = || node.global().height(LedgerId::SYSTEM);
@@ -133,12 +138,17 @@ impl RestoringNode<'_> {
         if !step.lacking_consent(&self.node.system_replicas()).is_empty() {
             return Err(NEEDS_OTHER_ROOTS.into());
         }
-        // Our replica may have fetched more than the global ledger has yet. That is harmless, since the state machine
-        // rejects changes that it already has.
+        Ok(self.node.recreate(step, self.unrecorded_changes(agreement)?).await.err())
+    }
+
+    /// Returns the changes of the network that the system ledger lacks.
+    ///
+    /// Our replica may have fetched more than the global ledger has yet. That is harmless, since the state machine
+    /// rejects changes that it already has.
+    fn unrecorded_changes(&self, agreement: &Agreement) -> Result<Vec<NetworkChange>, Failure> {
         let system = self.node.global().system();
         let lacking = unrecorded(agreement.changes(), &self.node.global().network_changes()?, system.rules());
-        let (changes, _) = following(system.roster(), lacking);
-        Ok(self.node.recreate(step, changes).await.err())
+        Ok(following(system.roster(), lacking).0)
     }
 
     fn sign(&self, mut step: Takeover) -> Takeover {
@@ -154,10 +164,9 @@ impl RestoringNode<'_> {
     /// publishes our lost topics again, because only partitions that the network knows can be taken over.
     pub async fn settle_system_ledger(&self) -> Result<(), Failure> {
         let RestoringNode { node, rejoin, .. } = *self;
-        let takeovers = node.replica(LedgerId::SYSTEM).map(|it| takeovers_since(&it.reader, 0)).transpose()?;
-        let Some(ours) = takeovers.into_iter().flatten().rfind(|takeover| takeover.successor.node == node.id()) else {
-            // Our other nodes have the decisions and publish them, even if they have not linked to this one yet.
-            if !node.reaches_organisation_majority() {
+        let Some(ours) = own_takeover_of_system(node)? else {
+            // Our nodes that stay have the decisions and publish them, even if they have not linked to this one yet.
+            if node.roster().nodes_of(node.org()).len() > 1 && !node.reaches_organisation_majority() {
                 return Ok(());
             }
             return decisions::repeat_lost(&self.ledgers()).await;
@@ -234,4 +243,10 @@ impl RestoringNode<'_> {
         };
         roster.organisations().filter(|org| is_over && is_off(org)).chain(&self.restore.without).cloned().collect()
     }
+}
+
+/// Returns the takeover with which this node has continued the system ledger, if it has.
+pub(super) fn own_takeover_of_system(node: &Node) -> Result<Option<Takeover>, Failure> {
+    let Some(replica) = node.replica(LedgerId::SYSTEM) else { return Ok(None) };
+    Ok(takeovers_since(&replica.reader, 0)?.into_iter().rfind(|takeover| takeover.successor.node == node.id()))
 }

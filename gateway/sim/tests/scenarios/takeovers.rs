@@ -1,6 +1,6 @@
 //! Tests that a successor continues an organisation's topics after the nodes that sequenced them are lost.
 
-use crate::common::{BY_OWNER, GAP, assert_has};
+use crate::common::{BY_OWNER, GAP, assert_has, holds};
 use serde_json::Value;
 use std::fs;
 use std::time::Duration;
@@ -115,4 +115,29 @@ fn a_member_cannot_give_up_blocks_of_which_the_core_has_the_headers() {
         sim.reads("globex", "replies", "0:a=1");
         assert!(sim.alerts("acme").iter().all(|alert| alert["kind"] != "forged-blocks"));
     });
+}
+
+#[test]
+#[ignore = "slow: takes several processor seconds"]
+fn either_of_two_nodes_that_were_three_goes_on_without_the_other() {
+    for (lost, survivor) in [("acme-2", "acme"), ("acme", "acme-2")] {
+        scenario(move |sim| {
+            sim.two_companies();
+            sim.grow_to_three("acme");
+            sim.share("acme", "orders", &[], &["globex"]);
+            sim.send("acme", "orders", "a=1");
+            let third = sim.number("acme-3");
+            sim.waybill("acme", &format!("remove acme {third}"));
+            sim.retire("acme-3");
+            sim.sleep(Duration::from_secs(20));
+            sim.lose_disk(lost);
+            sim.stop(survivor);
+            sim.recover(survivor, "--dismiss-all");
+            sim.send(survivor, "orders", "b=2");
+            sim.eventually("globex reads on", |sim| {
+                let read = sim.read("globex", "orders").map_err(|error| error.to_string())?;
+                holds(read.ends_with("b=2"), read)
+            });
+        });
+    }
 }
