@@ -14,6 +14,7 @@ use waybill_node::holds;
 use waybill_node::ledgers::Partition;
 use waybill_node::names::Naming;
 use waybill_node::policy::settings::{delete_delay, upload_timeout};
+use waybill_node::registry::decisions::knows_own_decisions;
 use waybill_types::Offset;
 use waybill_types::entry::Retention;
 use waybill_types::files::DropReason;
@@ -49,8 +50,8 @@ pub(super) async fn run(log: Arc<FileTopicState>, naming: Naming, check_every: D
             if partition.topic.owner == *log.org() {
                 log.drop_files(truncated, DropReason::Expired, None).await?;
                 drop_superseded(&log, &partition, &mut after).await?;
-                if expired_at.elapsed() >= check_every {
-                    expire(&log, &partition).await?;
+                if expired_at.elapsed() >= check_every && knows_own_decisions(node).await {
+                    expire(&log, &log.partition()?).await?;
                     expired_at = Instant::now();
                 }
             }

@@ -2,6 +2,7 @@
 //!
 //! One of the owner's nodes normally submits the entry. If a deletion is an hour overdue, any other node may submit it.
 
+use crate::registry::decisions::knows_own_decisions;
 use futures_util::stream::{self, StreamExt};
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -27,11 +28,17 @@ pub async fn run(node: Node, check_every: Duration) {
     node.time().first_look().await;
     loop {
         checks.tick().await;
-        let looking = node.clone();
-        let replicas = with_records.replicas();
         let now_ms = node.time().removal_ms();
-        let due = blocking(move || all_due(&looking, replicas, now_ms, check_every)).await;
-        stream::iter(due)
+        let due_among = |replicas| {
+            let node = node.clone();
+            blocking(move || all_due(&node, replicas, now_ms, check_every))
+        };
+        let due = due_among(with_records.replicas()).await;
+        if due.is_empty() || !knows_own_decisions(&node).await {
+            continue;
+        }
+        // A newer policy may have arrived meanwhile.
+        stream::iter(due_among(due.into_iter().map(|(replica, _)| replica).collect()).await)
             .for_each_concurrent(AT_ONCE, |(replica, log_start)| shorten(replica, log_start, now_ms))
             .await;
     }

@@ -6,6 +6,7 @@
 
 use crate::hurrying;
 use crate::names::is_own_state;
+use crate::registry::decisions::knows_own_decisions;
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -54,7 +55,7 @@ pub async fn run(node: Node) {
     let mut changes = node.system_changed();
     let mut behind_since: Option<Instant> = None;
     let mut unsettled = Selection::new(&node, |node, replica| {
-        own_topic(node, replica).is_some_and(|topic| topic.has_timed_access()) || if_behind(node, replica).is_some()
+        own_topic(node, replica).is_some_and(|topic| topic.has_timed_access()) || is_behind(node, replica)
     });
     let mut events = node.topic_events();
     loop {
@@ -68,7 +69,8 @@ pub async fn run(node: Node) {
             let hurried = node.clone();
             node.tasks().job("hurry", async move { hurrying::before_leaving(&hurried, ending).await });
         }
-        let behind: Vec<_> = unsettled.replicas().iter().filter_map(|replica| if_behind(&node, replica)).collect();
+        let behind: Vec<_> =
+            unsettled.replicas().iter().filter(|it| is_behind(&node, it)).map(|it| it.ledger).collect();
         if behind.is_empty() {
             behind_since = None;
         }
@@ -76,10 +78,10 @@ pub async fn run(node: Node) {
         let me = node.id();
         // The other nodes stand by, in case the first is down.
         let turn = |ledger| node.gateways(ledger).iter().position(|gateway| *gateway == me).unwrap_or(0);
-        let ours = behind.iter().filter(|(_, ledger)| since.elapsed() >= TURN * turn(*ledger) as u32);
-        let configured =
-            stream::iter(ours).for_each_concurrent(AT_ONCE, |(topic, ledger)| configure(&node, topic, *ledger));
-        configured.await;
+        let ours = Vec::from_iter(behind.into_iter().filter(|ledger| since.elapsed() >= TURN * turn(*ledger) as u32));
+        if !ours.is_empty() && knows_own_decisions(&node).await {
+            stream::iter(ours).for_each_concurrent(AT_ONCE, |ledger| configure(&node, ledger)).await;
+        }
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
             () = waybill_tasks::tick(LOOK_EVERY) => {}
@@ -99,19 +101,19 @@ fn ends_access_soon(node: &Node, replica: &ReplicaHandle) -> bool {
     })
 }
 
-/// A partition of ours with its topic, if it lacks the policy in force.
-fn if_behind(node: &Node, replica: &ReplicaHandle) -> Option<(Arc<Topic>, LedgerId)> {
-    let topic = own_topic(node, replica)?;
-    next_config(&topic, replica, node.time().latest_ms()).map(|_| (topic, replica.ledger))
+/// Whether a partition is ours, and lacks the policy in force.
+fn is_behind(node: &Node, replica: &ReplicaHandle) -> bool {
+    own_topic(node, replica).is_some_and(|topic| next_config(&topic, replica, node.time().latest_ms()).is_some())
 }
 
 fn next_config(topic: &Topic, replica: &ReplicaHandle, now_ms: u64) -> Option<Config> {
     topic.next_config(&*replica.reader.config()?, replica.reader.rules()?, now_ms)
 }
 
-async fn configure(node: &Node, topic: &Topic, ledger: LedgerId) {
+async fn configure(node: &Node, ledger: LedgerId) {
     let Some(replica) = node.replica(ledger) else { return };
-    let Some(config) = next_config(topic, &replica, node.time().latest_ms()) else { return };
+    let Some(topic) = own_topic(node, &replica) else { return };
+    let Some(config) = next_config(&topic, &replica, node.time().latest_ms()) else { return };
     let version = config.version;
     match replica.order(LedgerEntry::Config(config), Instant::now() + TIMEOUT).await {
         Ok(Outcome::Recorded) => {

@@ -100,6 +100,19 @@ impl Decisions {
         Lost { changes, numbered: last.map_or(0, |(number, _)| number) }
     }
 
+    /// Whether some decision is in blocks that a copy of the system ledger has yet to get. That copy has this lineage,
+    /// and ends at `height`.
+    pub fn are_ahead_of(&self, lineage: &[EpochMark], height: Height) -> bool {
+        let reach = self.reach(lineage);
+        let current = lineage.last().map_or(EpochMark::FIRST, |mark| mark.id);
+        let is_to_come = |place: &Place| {
+            reach.get(&place.epoch) == Some(&None)
+                && !place.is_left
+                && (place.epoch != current || place.height > height)
+        };
+        self.newest.values().any(|decision| decision.place.iter().any(is_to_come))
+    }
+
     /// The height up to which our entries in the history with this lineage have been noted.
     pub fn noted_height(&self, lineage: &[EpochMark]) -> Height {
         let starts = [EpochMark { id: EpochMark::FIRST, base: 0 }].into_iter().chain(lineage.iter().copied());

@@ -7,11 +7,14 @@
 //! |---|---|
 //! | this one | notes our entries, on the organisation ledger or at this node |
 //! | `repeating` | submits the lost decisions again, and says why the others wait |
+//! | `staleness` | finds out whether this node lacks decisions that our other nodes have |
 
 mod repeating;
+mod staleness;
 
 pub(super) use repeating::{await_published, waits_for_topic};
 pub use repeating::{needs_confirmation, repeat_lost};
+pub use staleness::knows_own_decisions;
 
 use super::write;
 use crate::ledgers::Ledgers;
