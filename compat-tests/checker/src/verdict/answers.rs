@@ -74,6 +74,12 @@ pub(super) struct Alert {
     pub rest: BTreeMap<String, Value>,
 }
 
+impl Alert {
+    pub fn blames_somebody(&self) -> bool {
+        self.rest.get("organisation").is_some_and(|organisation| !organisation.is_null())
+    }
+}
+
 /// An organisation's topics and grants, as `waybill apply` sees them. Its lists are left out if they are empty, so the
 /// topics that a check expects show whether the answer is understood.
 #[derive(Default, Deserialize)]

@@ -65,6 +65,8 @@ fn has_cause(alert: &Alert, organisation: &str, history: &History) -> bool {
         }
         // A run repeats a backup that is incomplete while batches are rewritten, and takes none while years pass.
         "backup-failed" | "backup-overdue" => true,
+        // An owner admits a restored core's node only once its operator has let it follow the takeover.
+        "unordered" => history.expected_alerts.contains(&"longer-history") && !alert.blames_somebody(),
         // A pull may be under way when access ends.
         "denied-pull" => topics.any(|log| log.has_revocations()),
         RECEIPT_LOST => topics.any(|log| log.is_deleted),

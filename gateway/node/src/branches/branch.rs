@@ -126,7 +126,12 @@ pub(super) fn restriction(entry: LedgerEntry, end: Offset) -> Option<LedgerEntry
 
 /// Returns what we must submit again for one of our own entries in a branch, if anything.
 fn repeated(node: &Node, entry: LedgerEntry, end: Offset) -> Option<LedgerEntry> {
-    let LedgerEntry::System(change) = &entry else { return restriction(entry, end) };
+    let change = match &entry {
+        LedgerEntry::System(change) => change,
+        // We could not sign again for batches that have been deleted or erased since.
+        LedgerEntry::Receive(receive) => return (receive.last < end).then_some(entry),
+        _ => return restriction(entry, end),
+    };
     match change {
         // The change is still queued on the organisation ledger, which forwards it again in the right order.
         SystemChange::Numbered(numbered)

@@ -186,6 +186,7 @@ impl Follower {
                 if self.keeps_erased { Ok(()) } else { self.branches.carry_out_erasures().await },
                 self.look().await,
                 self.branches.tell_successors().await,
+                self.branches.submit_repeated_receipts().await,
                 self.branches.hear_partners(self.catch_up.is_confirmed(), &mut old_releases).await,
             ];
             for error in rounds.into_iter().filter_map(Result::err) {

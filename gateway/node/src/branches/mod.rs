@@ -27,13 +27,16 @@ mod hearing;
 mod restrictions;
 mod system;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 use waybill_connector::Connector;
 use waybill_connector::store::Disposal;
 use waybill_consensus::node::SmallFile;
@@ -42,12 +45,16 @@ use waybill_tasks::blocking;
 use waybill_types::{Codec, Commitment, Digest, LedgerEntry, LedgerId, NodeId, codec_struct};
 
 use crate::branch_points::{BranchPoint, BranchPoints};
+use crate::delivery::owed;
 use crate::ledgers::Ledgers;
 pub use branch::Branch;
 use export::Content;
 pub use following::{BranchCost, Follower, will_rewind};
 use restrictions::ShownBranch;
 pub use system::{follow_during_restore, with_dependants};
+
+/// How long one attempt to repeat receipts may hold up the follower.
+const RECEIPTS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The directory of the branches' files in a data directory.
 pub const DIR: &str = "branches";
@@ -210,11 +217,12 @@ impl Branches {
 
     async fn submit_repeated(&self) -> Result<(), Failure> {
         let repeated = self.state.lock().await.repeated.clone();
-        let mut waiting: BTreeSet<_> =
-            self.ledgers.consensus.diverged().iter().map(|it| it.takeover.last.ledger).collect();
+        let mut waiting = self.diverged_ledgers();
         let mut kept = 0;
         for (ledger, entry) in repeated {
-            if !waiting.contains(&ledger) && restrictions::submit(&self.ledgers, ledger, entry).await {
+            if is_receipt(&entry) {
+                kept += 1;
+            } else if !waiting.contains(&ledger) && restrictions::submit(&self.ledgers, ledger, entry).await {
                 // The index is still valid, because other tasks only append to the list.
                 self.change(|state| drop(state.repeated.remove(kept))).await?;
             } else {
@@ -223,6 +231,40 @@ impl Branches {
             }
         }
         Ok(())
+    }
+
+    /// Puts the receipts that we had signed in branches on the ledgers that have gone on without them.
+    async fn submit_repeated_receipts(&self) -> Result<(), Failure> {
+        let node = &self.ledgers.consensus;
+        let repeated = self.state.lock().await.repeated.clone();
+        let before = repeated.len();
+        let mut receipts = BTreeMap::<LedgerId, Vec<LedgerEntry>>::new();
+        for (ledger, entry) in repeated.into_iter().filter(|(_, entry)| is_receipt(entry)) {
+            receipts.entry(ledger).or_default().push(entry);
+        }
+        let diverged = self.diverged_ledgers();
+        // A replica that has been rewound may not know its successor yet.
+        let has_no_sequencer = |ledger| node.replica(ledger).is_some_and(|it| node.roster().has_lost(&it.membership()));
+        receipts.retain(|ledger, _| !diverged.contains(ledger) && !has_no_sequencer(*ledger));
+
+        let submit = |(ledger, entries): (LedgerId, Vec<LedgerEntry>)| async move {
+            let is_settled = timeout(RECEIPTS_TIMEOUT, owed::submit(node, ledger, entries)).await;
+            is_settled.unwrap_or(false).then_some(ledger)
+        };
+        let settled: BTreeSet<_> = join_all(receipts.into_iter().map(submit)).await.into_iter().flatten().collect();
+        if settled.is_empty() {
+            return Ok(());
+        }
+        self.change(|state| {
+            // Other tasks only append to the list, and what they have appended meanwhile has not been submitted.
+            let is_done = |(ledger, entry): &mut (_, _)| is_receipt(entry) && settled.contains(ledger);
+            state.repeated.extract_if(..before, is_done).for_each(drop);
+        })
+        .await
+    }
+
+    fn diverged_ledgers(&self) -> BTreeSet<LedgerId> {
+        self.ledgers.consensus.diverged().iter().map(|it| it.takeover.last.ledger).collect()
     }
 
     /// Deletes the exported files with records that the ledger has since erased. It has either skipped their offsets,
@@ -269,4 +311,8 @@ impl Branches {
         *state = next;
         Ok(())
     }
+}
+
+fn is_receipt(entry: &LedgerEntry) -> bool {
+    matches!(entry, LedgerEntry::Receive(_))
 }

@@ -15,7 +15,7 @@ pub mod claims;
 mod denials;
 pub mod dial_back;
 pub mod evidence;
-mod owed;
+pub(crate) mod owed;
 pub mod permissions;
 mod retrieves;
 pub mod unpulled;

@@ -18,7 +18,7 @@ const REFUSED: &str = "the ledger has refused it";
 type Failure = Box<dyn Error + Send + Sync>;
 
 /// See [`NodeLedgers::submit_receipts`](waybill_connector::NodeLedgers::submit_receipts).
-pub(super) async fn submit(node: &Node, ledger: LedgerId, entries: Vec<LedgerEntry>) -> bool {
+pub(crate) async fn submit(node: &Node, ledger: LedgerId, entries: Vec<LedgerEntry>) -> bool {
     attempt(node, ledger, entries).await.unwrap_or_else(|error| {
         tracing::error!(parent: &node.span_of(ledger), %ledger, %error, "the ledger cannot be read, so our receipts wait");
         false

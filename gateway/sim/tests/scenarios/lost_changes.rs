@@ -121,6 +121,28 @@ fn a_node_that_missed_the_suppliers_changes_does_not_undo_them() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
+fn nor_does_it_while_the_buyer_is_merely_off() {
+    scenario(|sim| {
+        hub(sim, true);
+        sim.grow_to_three("initech");
+        sim.share("initech", "lifted", &[SHORT_RETENTION], &["acme"]);
+        sim.wait_for_spare_replicas("initech", "lifted");
+        sim.stop("initech-3");
+        sim.alter("initech", "lifted", &[NO_RETENTION]).expect("a setting");
+        sim.send("initech", "lifted", "a=1");
+        sim.sleep(Duration::from_secs(30));
+        sim.stop("acme");
+        let configured = |sim: &Sim| sim.log("initech-3").matches("has the topic's policy").count();
+        let before = configured(sim);
+        sim.spawn("initech-3");
+        sim.sleep(Duration::from_secs(60));
+        assert_eq!(configured(sim), before, "the old policy is back");
+        ["initech", "initech-2"].iter().for_each(|name| sim.reads(name, "lifted", "0:a=1"));
+    });
+}
+
+#[test]
 fn a_revoked_supplier_that_was_off_gets_nothing_new_even_after_the_confirmation() {
     scenario(|sim| {
         hub(sim, true);
@@ -267,6 +289,52 @@ fn a_reader_that_follows_before_the_topics_owner_gets_it_back_and_erases_what_it
         sim.reads("globex", "initech.drawings", "0:a=first 1:b=a-private-matter");
         sim.erase("initech", "drawings", 1);
         forgets(sim, "globex", "a-private-matter");
+    });
+}
+
+#[test]
+fn a_receipt_from_after_the_backup_is_repeated_although_its_batch_is_gone() {
+    scenario(|sim| {
+        hub(sim, true);
+        sim.share("acme", "orders", &[], &["globex"]);
+        sim.reads("globex", "acme.orders", "");
+        sim.stop("globex");
+        sim.send("acme", "orders", "a=read-after-the-backup");
+        sim.back_up("acme");
+        sim.start(&["globex"]);
+        sim.has_signed("acme", "orders", 0, "received globex");
+        sim.delete_records("acme", "orders", 1);
+        sim.sleep(Duration::from_secs(5));
+        sim.stop("globex");
+
+        restore_buyer(sim);
+        sim.waybill("acme", "restore --confirm");
+        sim.delete_records("acme", "orders", 1);
+        sim.spawn("globex");
+        sim.shows("globex", "/readyz", "so this node cannot follow");
+        follow(sim, "globex");
+        sim.has_signed("acme", "orders", 0, "received globex");
+    });
+}
+
+#[test]
+#[ignore = "slow: takes several processor seconds"]
+fn a_supplier_that_has_not_followed_yet_is_not_blamed_for_leaving_out_the_buyers_receipts() {
+    scenario(|sim| {
+        hub(sim, true);
+        sim.grant("globex", "acme", "invoices");
+        trade(sim, "globex", "acme", "invoices");
+        sim.back_up("acme");
+        sim.alter("globex", "invoices", &[NO_RETENTION]).expect("a setting");
+        restore_buyer(sim);
+        sim.waybill("acme", "restore --confirm");
+        sim.send("globex", "invoices", "b=2");
+
+        let alert = sim.alert("acme", "unordered");
+        assert!(alert["organisation"].is_null(), "{alert}");
+        assert_has(&alert.to_string(), &["globex may not have followed", "waybill recover"]);
+        follow(sim, "globex");
+        sim.has_signed("globex", "invoices", 1, "received acme");
     });
 }
 

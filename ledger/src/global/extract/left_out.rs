@@ -39,6 +39,12 @@ impl GlobalLedger {
         Ok(proofs)
     }
 
+    /// Whether the system ledger has ever been taken over, as far as this node knows it.
+    pub fn was_system_taken_over(&self) -> bool {
+        let Some(terms) = self.terms_of(LedgerId::SYSTEM) else { return false };
+        terms.iter().zip(terms.later()).any(|(lost, next)| next.may_be_takeover_of(lost))
+    }
+
     /// Whether our extract has a takeover from this time on, in milliseconds since 1970.
     pub fn was_system_taken_over_since(&self, time_ms: u64) -> bool {
         self.extract().leaves().any(|leaf| leaf.time_ms >= time_ms && taken_over(leaf).is_some())

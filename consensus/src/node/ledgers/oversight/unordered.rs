@@ -6,7 +6,7 @@ use super::{Context, ROUND};
 use crate::node::Movements;
 use std::collections::BTreeMap;
 use waybill_ledger::findings::{Check, Finding, Subject};
-use waybill_types::LedgerId;
+use waybill_types::{LedgerId, OrgId};
 
 /// For how many rounds an envelope may wait. They are counted rather than timed, so that a pause of our own blames
 /// nobody.
@@ -42,9 +42,20 @@ pub(super) async fn run(context: Context) {
             let rounds = waited.map_or(0, |(_, rounds)| rounds + u32::from(is_level));
             waiting.insert(replica.ledger, Some((oldest, rounds)));
             if is_level && rounds > 0 && rounds.is_multiple_of(ROUNDS_MAX) {
-                let finding = Finding::failed(Check::Unordered, Subject::Partner(owner.clone())).on(replica.ledger);
+                let is_admitted = replica.reader.submitters().present().contains_key(&context.network.me());
+                let finding = finding(&context, owner, is_admitted).on(replica.ledger);
                 context.findings.raise(finding.with("waiting for", format_args!("{} s", (ROUND * rounds).as_secs())));
             }
         }
     }
+}
+
+/// Blames the owner, unless it may be waiting for its operator: an owner that has yet to follow a takeover of the system
+/// ledger cannot admit any node that has joined since.
+fn finding(context: &Context, owner: &OrgId, is_admitted: bool) -> Finding {
+    if is_admitted || !context.network.global().was_system_taken_over() {
+        return Finding::failed(Check::Unordered, Subject::Partner(owner.clone()));
+    }
+    let advice = format!("{owner} may not have followed the system ledger's takeover: ask it to run `waybill recover`");
+    Finding::failed(Check::Unordered, Subject::Topic).with("this node is not admitted", advice)
 }
