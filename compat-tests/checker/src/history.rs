@@ -236,6 +236,11 @@ impl Log {
         !self.revocations.is_empty()
     }
 
+    /// Whether an organisation owns the topic, or could ever read it.
+    pub(crate) fn has_had_party(&self, organisation: &str) -> bool {
+        self.owner == organisation || self.readers.contains(organisation) || self.has_lost_access(organisation)
+    }
+
     /// Whether a partner's access is revoked now.
     pub(crate) fn is_revoked(&self, partner: &str) -> bool {
         self.revocations.iter().any(|revocation| revocation.reader == partner && revocation.lifted_at.is_none())

@@ -7,9 +7,9 @@ mod removal;
 mod restores;
 
 use self::accidents::Accident;
-use self::restores::Members;
+use self::restores::{Members, restore_without_core};
 use crate::sim::{expect_none, organisation_of};
-use crate::workload::Activity;
+use crate::workload::{Activity, one_in};
 use crate::{Joining, Sim};
 use std::time::Duration;
 use waybill_checker::Random;
@@ -76,7 +76,8 @@ enum Fault {
     Absence(Vec<&'static str>, Duration),
     /// One of three nodes is replaced by an empty one, with `waybill invite --replace`. Writes must go on meanwhile.
     LostDisk(&'static str),
-    /// An organisation's only node is replaced from a backup. Acts, erasures and compaction have gone on since that was taken.
+    /// An organisation's only node is replaced from a backup. Acts, erasures and compaction have gone on since that was
+    /// taken. If it is a member's, the core may be off.
     Restore(&'static str),
     /// globex declines acme for a while.
     Decline(Duration),
@@ -294,7 +295,11 @@ impl Plan {
                 wait_for_spare_replicas(sim, name);
             }
             Fault::Restore(name) => self.after_a_backup(sim, name, Members::On, |sim, options| {
-                sim.restore_with(name, &format!("{options} {}", groups::any_gap()));
+                if self.is_member(name) && one_in(2) {
+                    restore_without_core(sim, name);
+                } else {
+                    sim.restore_with(name, &format!("{options} {}", groups::any_gap()));
+                }
             }),
             Fault::Accident(accident) => accident.inflict(self, sim),
             Fault::Decline(time) => self.decline(sim, time),
@@ -370,6 +375,10 @@ impl Plan {
             Network::CoreOfFour => &["notary", "observer"],
         };
         [&TRADERS, others].concat()
+    }
+
+    fn is_member(&self, organisation: &str) -> bool {
+        self.network != Network::CoreOfFour && organisation != "acme"
     }
 
     fn machines(&self) -> Vec<&'static str> {

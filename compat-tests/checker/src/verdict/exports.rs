@@ -27,9 +27,10 @@ struct OfTopic {
 }
 
 impl Verdict<'_> {
-    /// Exports every topic at a node, deleted and revoked ones too.
-    pub(super) fn note_exports(&mut self, node: Node) -> Exports {
-        let logs = self.network.history().logs;
+    /// Exports topics at a node, deleted and revoked ones too.
+    pub(super) fn note_exports(&mut self, node: Node, is_asked_for: impl Fn(&Log) -> bool) -> Exports {
+        let mut logs = self.network.history().logs;
+        logs.retain(is_asked_for);
         Exports { node, topics: logs.iter().map(|log| (log.topic.name, self.export_all(node, log))).collect() }
     }
 

@@ -154,9 +154,10 @@ pub fn judge_possession(
     verdict.findings
 }
 
-/// Notes what a node can export, before it is backed up.
-pub fn note_exports(network: &mut dyn Network, setup: &Setup, node: Node) -> Exports {
-    Verdict::new(network, setup).note_exports(node)
+/// Notes what a node can export, before it is backed up. A hidden member is not asked for the topics of other members,
+/// since it must not learn their names.
+pub fn note_exports(network: &mut dyn Network, setup: &Setup, node: Node, is_hidden: bool) -> Exports {
+    Verdict::new(network, setup).note_exports(node, |log| !is_hidden || log.has_had_party(node.organisation))
 }
 
 /// Checks that the successor from that backup can export the same, unless retention or an erasure has removed it since.

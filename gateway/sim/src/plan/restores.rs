@@ -78,6 +78,16 @@ impl Plan {
     }
 }
 
+/// Restores a member while the core is off, and lets it rejoin.
+pub(super) fn restore_without_core(sim: &mut Sim, name: &'static str) {
+    let core = sim.machines_of("acme");
+    core.iter().for_each(|machine| sim.stop(machine));
+    sim.restore_alone(name);
+    sim.sleep(AGE);
+    core.iter().for_each(|machine| sim.spawn(machine));
+    sim.wait_until_rejoined(name);
+}
+
 /// Runs `waybill recover --yes` at each node that asks for it, until none does. A member finds the branches of its
 /// partitions only once it follows the system ledger again.
 fn follow_takeovers(sim: &mut Sim) {

@@ -11,7 +11,8 @@ impl Sim {
     /// backup, and [`expect_exports`](Self::expect_exports) once its successor runs.
     pub fn exports(&mut self, name: &'static str) -> Exports {
         let setup = self.setup(Duration::ZERO);
-        verdict::note_exports(self, &setup, Node { name, organisation: organisation_of(name) })
+        let is_hidden = self.hides_members && !self.host(name).is_core;
+        verdict::note_exports(self, &setup, Node { name, organisation: organisation_of(name) }, is_hidden)
     }
 
     /// Ends the run unless the node on that machine can still export all of it.

@@ -76,6 +76,8 @@ pub struct Sim {
     /// The folders of the receipt archives that the verdict checks, by organisation.
     archives: BTreeMap<&'static str, PathBuf>,
     records_traffic: bool,
+    /// Whether the network was founded with hidden members.
+    hides_members: bool,
 }
 
 /// A machine of an organisation.
@@ -115,6 +117,7 @@ impl Sim {
             workload: Arc::default(),
             archives: BTreeMap::new(),
             records_traffic: false,
+            hides_members: false,
         }
     }
 

@@ -63,6 +63,7 @@ impl Sim {
 
     /// The same with `--hide-members`.
     pub fn found_hidden(&mut self, name: &'static str) {
+        self.hides_members = true;
         self.found_with(name, "--hide-members");
     }
 

@@ -210,6 +210,6 @@ fn any_of<T>(items: impl IntoIterator<Item = T>) -> Option<T> {
 }
 
 /// True one time in so many.
-fn one_in(times: usize) -> bool {
+pub(crate) fn one_in(times: usize) -> bool {
     random(|random| random.below(times) == 0)
 }

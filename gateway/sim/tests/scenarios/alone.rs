@@ -167,6 +167,7 @@ fn a_confirmation_opens_the_backup_to_own_clients_and_one_command_rejoins() {
         waits_for(sim, "a node of the core to answer, and then for `waybill recover --yes --root DIR`");
         sim.refuses("globex", REJOIN, "no node of the core answers");
 
+        sim.refuses("globex", "restore --confirm --except acme", "reopens no grant, and nothing was changed");
         assert_has(&sim.waybill("globex", "restore --confirm"), &["our own clients can read"]);
         sim.kill_and_restart(&["globex"]);
         sim.reads("globex", "orders", "0:a=first");
@@ -464,7 +465,8 @@ fn a_member_rejoins_a_hidden_core_that_has_been_restored_too() {
         sim.lose_disk("acme");
         sim.recover("acme", "--backup acme.backup");
         sim.wait_until_rejoined("globex");
-        sim.waybill("acme", "restore --confirm");
+        // The core may have lost a revocation that only globex's lost node knew, so globex confirms too.
+        ["acme", "globex"].iter().for_each(|name| drop(sim.waybill(name, "restore --confirm")));
         sim.reads("globex", "notes", &notes());
         sim.send("globex", "replies", "z=rejoined");
         sim.reads("acme", "globex.replies", &format!("0:a=first {}:z=rejoined", GAP + 1));
