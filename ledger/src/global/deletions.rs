@@ -2,17 +2,21 @@
 //!
 //! A former party no longer follows the ledger, and Raft delivers it no blocks if it is a member or the topic is
 //! parties-only. It therefore asks for single leaves with their proofs, and learns nothing else.
+//!
+//! It may never learn that a takeover has left its last blocks out. It then stays on that branch, and must still carry
+//! out the successor's erasures.
 
 use super::cut::ordered_by;
 use super::keys::Key;
 use super::stage::Stage;
 use super::{CutError, GlobalLedger};
+use crate::epochs::{Terms, taken_over};
 use crate::evidence::SourceError;
 use crate::partition::{ProvedLeaf, SnapshotError};
 use crate::state_machine::Erasure;
 use std::collections::HashSet;
 use waybill_types::digest::Hasher;
-use waybill_types::{Codec, Digest, LedgerEntry, LedgerId, Offset, Outcome, codec_struct};
+use waybill_types::{Codec, Digest, Height, LedgerEntry, LedgerId, Offset, Outcome, Takeover, codec_struct};
 
 /// A former party's request for the deletions that it has missed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,6 +72,8 @@ impl GlobalLedger {
     /// offsets.
     pub fn prove_deletions(&self, wanted: &DeletionsWanted) -> Result<Deletions, SourceError> {
         let &DeletionsWanted { ledger, first_leaf, end, known } = wanted;
+        // The asker's leaves from the first takeover on may be those of a branch.
+        let first_leaf = self.first_takeover(ledger).map_or(first_leaf, |takeover| takeover.min(first_leaf));
         let log_start = self.row(ledger).and_then(|row| row.log_start);
         // Erasures before the log start count too, since the asker may keep deleted batches for its receipt archive.
         let erasing = self.erasing_leaves(ledger, 0..=end.saturating_sub(1))?.into_keys();
@@ -80,6 +86,13 @@ impl GlobalLedger {
         };
         let epoch_ends = prove(self.epochs_of(ledger).iter().map(|epoch| epoch.leaf_index).collect())?;
         Ok(Deletions { epoch_ends, leaves: prove(indices)? })
+    }
+
+    /// The index of the first leaf that may be a takeover of the ledger.
+    fn first_takeover(&self, ledger: LedgerId) -> Option<u64> {
+        let terms = self.terms_of(ledger)?;
+        let (_, taken) = terms.iter().zip(terms.later()).find(|(lost, next)| next.may_be_takeover_of(lost))?;
+        Some(self.epoch_of(ledger, taken.membership.epoch)?.leaf_index)
     }
 
     /// Verifies an answer, and returns `before` with the answer's deletions added. The erasures are also stored, so
@@ -98,15 +111,18 @@ impl GlobalLedger {
         let (row, known) = self.known(ledger).ok_or(SnapshotError::OtherLedger)?;
         let cluster = ordered_by(&row, &known);
         let terms = ProvedLeaf::follow_epochs(epoch_ends, ledger, &cluster)?;
-        // The answer must include every epoch that we already know. Otherwise the replicas of an earlier epoch could
-        // certify anything.
-        let are_certified = terms.later().starts_with(known.later())
+        // The answer must include every epoch that we already know, unless a takeover has left it out. Otherwise the
+        // replicas of an earlier epoch could certify anything.
+        let tip = self.head(ledger).map_or(0, |tip| tip.height);
+        let left_by = takeover_leaving(&known, tip, &terms, epoch_ends);
+        let are_certified = (left_by.is_some() || terms.later().starts_with(known.later()))
             && self.scrutiny.are_certified(ledger, &terms, epoch_ends)
             && leaves.iter().all(|proved| proved.holds(ledger, &cluster, &terms));
         if !are_certified {
             return Err(SnapshotError::Unproved("a deletion").into());
         }
         let system = self.system();
+        let mut proved_erasures = Vec::new();
         for proved in leaves {
             let leaf = &proved.signed.leaf;
             heard.log_start = heard.log_start.max(proved.log_start().unwrap_or(0));
@@ -114,10 +130,18 @@ impl GlobalLedger {
                 && let Some(org) = leaf.origin.and_then(|(header, _)| system.org_of(header.origin))
             {
                 let sender = erase.records_only.then(|| org.clone());
-                let erasure = Erasure { sender, first: erase.first, last: erase.last, height: leaf.height };
-                if !heard.erasures.contains(&erasure) {
-                    heard.erasures.push(erasure);
-                }
+                proved_erasures.push(Erasure { sender, first: erase.first, last: erase.last, height: leaf.height });
+            }
+        }
+        if let Some(takeover) = left_by {
+            let ours = self.erasures_with_leaves(ledger, 0..=Offset::MAX)?;
+            let is_new = |erasure: &Erasure| !ours.iter().any(|(known, _)| covers(known, erasure));
+            let on_branch = proved_erasures.into_iter().filter_map(|erasure| on_branch(erasure, takeover, tip));
+            proved_erasures = on_branch.filter(is_new).collect();
+        }
+        for erasure in proved_erasures {
+            if !heard.erasures.contains(&erasure) {
+                heard.erasures.push(erasure);
             }
         }
         let mut stage = Stage::new(&self.archive);
@@ -131,6 +155,27 @@ impl GlobalLedger {
         heard.digest = digest_of(&leaves.iter().map(|proved| proved.index).collect());
         Ok(heard)
     }
+}
+
+/// The takeover in an answer that has left out blocks of our copy, which has the epochs `known` and ends at `tip`.
+fn takeover_leaving<'a>(known: &Terms, tip: Height, terms: &Terms, ends: &'a [ProvedLeaf]) -> Option<&'a Takeover> {
+    let shared = known.later().iter().zip(terms.later()).take_while(|(ours, theirs)| ours == theirs).count();
+    let takeover = taken_over(&ends.get(shared)?.signed.leaf)?;
+    let lost = &terms.iter().nth(shared)?.membership;
+    (takeover.last.height < tip && lost.has_organisations_of(&known.current().membership)).then_some(takeover)
+}
+
+/// Translates a successor's erasure for a copy that is on a branch, which ends at `tip`. Returns `None` if it names only
+/// offsets that the successor has used for other records.
+fn on_branch(erasure: Erasure, takeover: &Takeover, tip: Height) -> Option<Erasure> {
+    let reused_from = takeover.last.next_offset + Offset::from(takeover.skipped);
+    // No rewrite in the branch has carried this erasure out, whatever its height.
+    let height = erasure.height.max(tip + 1);
+    (erasure.first < reused_from).then(|| Erasure { last: erasure.last.min(reused_from - 1), height, ..erasure })
+}
+
+fn covers(known: &Erasure, new: &Erasure) -> bool {
+    (known.sender.is_none() || known.sender == new.sender) && known.first <= new.first && known.last >= new.last
 }
 
 fn digest_of(leaves: &Vec<u64>) -> Digest {

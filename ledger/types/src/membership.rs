@@ -91,6 +91,12 @@ impl Membership {
         self.members.iter().all(|member| member.org == *org)
     }
 
+    /// Whether every organisation with a replica in `other` has one here too. A takeover of this membership may then
+    /// undo the epoch of `other`, since its roots undo nothing that another organisation has sequenced.
+    pub fn has_organisations_of(&self, other: &Membership) -> bool {
+        other.members.iter().all(|theirs| self.members.iter().any(|ours| ours.org == theirs.org))
+    }
+
     /// The index of `node`, if it is a replica.
     pub fn index_of(&self, node: NodeId) -> Option<usize> {
         self.members.iter().position(|member| member.node == node)

@@ -338,6 +338,42 @@ fn a_supplier_that_has_not_followed_yet_is_not_blamed_for_leaving_out_the_buyers
     });
 }
 
+#[test]
+fn a_revoked_supplier_that_stays_on_a_branch_carries_out_later_erasures_and_keeps_the_rest() {
+    scenario(|sim| {
+        hub(sim, true);
+        sim.grant("acme", "globex", "orders");
+        sim.create("acme", "orders", &[]);
+        sim.send("acme", "orders", "a=erased-in-the-branch b=erased-afterwards");
+        sim.send("acme", "orders", "c=erased-twice d=survives");
+        sim.has_signed("acme", "orders", 3, "received globex");
+        sim.back_up("acme");
+        let erase = |key| format!("payload erase --topic orders --key {key} --reason asked --yes");
+        for offset in 4..12 {
+            sim.send("acme", "orders", &format!("e=only-in-the-branch-{offset}"));
+            sim.has_signed("acme", "orders", offset, "received globex");
+        }
+        for (key, text) in [("a", "erased-in-the-branch"), ("c", "erased-twice")] {
+            sim.waybill("acme", &erase(key));
+            forgets(sim, "globex", text);
+        }
+        sim.sleep(Duration::from_secs(5));
+        sim.revoke("acme", "globex", "orders");
+        sim.sleep(Duration::from_secs(5));
+        sim.stop("globex");
+
+        sim.lose_disk("acme");
+        sim.recover("acme", "--backup acme.backup --lose-changes --gap 1");
+        sim.waybill("acme", "restore --confirm --except globex:orders");
+        sim.send("acme", "orders", "f=at-a-reused-offset");
+        ["c", "f", "b"].into_iter().for_each(|key| drop(sim.waybill("acme", &erase(key))));
+        sim.spawn("globex");
+        follow(sim, "globex");
+        forgets(sim, "globex", "erased-afterwards");
+        assert!(["survives", "only-in-the-branch-5"].iter().all(|text| sim.is_on_disk("globex", text)));
+    });
+}
+
 /// globex has no address, and initech has one.
 fn hub(sim: &mut Sim, is_hidden: bool) {
     sim.configure("*", "log.retention.check.interval.ms", "1000");

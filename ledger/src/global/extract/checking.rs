@@ -219,12 +219,9 @@ impl GlobalLedger {
         }
 
         let ours = self.terms_of(LedgerId::SYSTEM).map(|terms| terms.current().membership.clone());
-        // Accept a takeover only if the lost epoch included every organisation that now sequences the ledger. A root
-        // must not undo an epoch that other organisations have sequenced.
         let is_by_same_orderers = |takeover: &&Takeover| {
-            let lost = terms.of(takeover.epoch.saturating_sub(1)).map(|term| &term.membership.members);
-            let mut now = ours.iter().flat_map(|ours| &ours.members);
-            now.all(|member| lost.is_some_and(|lost| lost.iter().any(|it| it.org == member.org)))
+            let lost = terms.of(takeover.epoch.saturating_sub(1));
+            ours.iter().all(|ours| lost.is_some_and(|lost| lost.membership.has_organisations_of(ours)))
         };
         let new_ends = ends.iter().filter(|end| before.leaf(end.index, end.signed.leaf.hash()).is_none());
         match new_ends.filter_map(|end| taken_over(&end.signed.leaf)).find(is_by_same_orderers) {

@@ -135,12 +135,9 @@ async fn takeover_at(context: &Context, node: NodeId, replica: &ReplicaHandle) -
     let terms = replica.reader.terms();
     let mut epochs: Vec<_> = terms.iter().map(|term| term.membership.clone()).collect();
     let last = terms.current().membership.clone();
-    // A root's takeover must not reach back past an epoch that other organisations have sequenced.
-    let is_of_same_orderers =
-        |earlier: &Membership| last.members.iter().all(|now| earlier.members.iter().any(|it| it.org == now.org));
     let mut height = 0;
     for _ in 0..EPOCHS_ASKED_MAX {
-        let Some(lost) = epochs.pop().filter(|lost| is_of_same_orderers(lost)) else { break };
+        let Some(lost) = epochs.pop().filter(|lost| lost.has_organisations_of(&last)) else { break };
         let status = ask(context, node, replica, &lost).await?;
         let is_valid = |takeover: &Takeover| {
             takeover.last.ledger == replica.ledger
