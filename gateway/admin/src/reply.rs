@@ -12,6 +12,7 @@ use waybill_kafka::api::direct::records::is_transient;
 use waybill_ledger::state_machine::Visibility;
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::{Failure, Refusal};
+use waybill_receipts::audit::AuditError;
 use waybill_tasks::Failed;
 
 pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
@@ -51,6 +52,17 @@ impl Refused {
     /// Status 500: the node has failed, and the caller is not to blame.
     pub fn internal(reason: impl ToString) -> Self {
         Refused(StatusCode::INTERNAL_SERVER_ERROR, reason.to_string())
+    }
+}
+
+impl From<AuditError> for Refused {
+    fn from(error: AuditError) -> Self {
+        match error {
+            AuditError::Store(_) => Refused::internal(error),
+            AuditError::UnknownTopic(_) | AuditError::AtHome(_) | AuditError::UnknownPartition { .. } => {
+                Refused::not_found(error)
+            }
+        }
     }
 }
 

@@ -218,7 +218,7 @@ async fn rows(ledgers: &Ledgers, mut asked: Asked) -> Reply {
     let checked = {
         let global = global.clone();
         let asked = asked.clone();
-        spawn_blocking("http-request", move || asked.check(&global).map_err(Refused::not_found))
+        spawn_blocking("http-request", move || asked.check(&global))
     };
     checked.await??;
     let content_type = if asked.json { JSON } else { TEXT };

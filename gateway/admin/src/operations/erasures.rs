@@ -85,6 +85,15 @@ enum ListError {
     PartitionUnreadable(#[from] ReadError),
 }
 
+impl From<ListError> for Refused {
+    fn from(error: ListError) -> Self {
+        match error {
+            ListError::UnknownTopic(_) => Refused::not_found(error),
+            ListError::GlobalUnreadable(_) | ListError::PartitionUnreadable(_) => Refused::internal(error),
+        }
+    }
+}
+
 #[derive(Serialize)]
 struct Erased {
     partition: u32,
@@ -143,7 +152,7 @@ pub(super) async fn tell(call: Call) -> Reply {
     let topic = call.topic().unwrap_or_default();
     let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
     check_not_withheld(ledgers, &topic, None)?;
-    let erased = erased(ledgers, &topic).map_err(Refused::not_found)?;
+    let erased = erased(ledgers, &topic)?;
     if is_json { json(&erased) } else { text(as_text(&erased)) }
 }
 
@@ -163,9 +172,10 @@ fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, ListError> {
             }
         }
         for (reader, erasures) in reader.iter().map(|reader| (reader, reader.erasures())) {
-            for erasure in
-                erasures.iter().filter(|erasure| !erasure.is_own() && !found.contains_key(*erasure)).collect::<Vec<_>>()
-            {
+            // An erasure of batches that were deleted already stays in the replica's list, even if its block is cut off.
+            let cut_height = global.cut_at(ledger).height.max(reader.skipped_height());
+            let is_new = |erasure: &&Erasure| erasure.height > cut_height && !found.contains_key(*erasure);
+            for erasure in Vec::from_iter(erasures.iter().filter(is_new)) {
                 found.insert(erasure.clone(), reader.reason_of(erasure)?);
             }
         }

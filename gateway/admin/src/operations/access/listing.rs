@@ -363,8 +363,7 @@ pub(in crate::operations) async fn permissions(call: Call) -> Reply {
         read.map_err(Refused::bad_request)?;
     }
     let global = call.ledgers().consensus.global().clone();
-    let rows = spawn_blocking("http-request", move || audit::permissions(&global, &asked)).await?;
-    let rows = rows.map_err(Refused::not_found)?;
+    let rows = spawn_blocking("http-request", move || audit::permissions(&global, &asked)).await??;
     let mut out = Vec::new();
     let (written, kind) = match json {
         true => (audit::write_json(rows.into_iter().map(Ok), &mut out), JSON),
