@@ -79,7 +79,9 @@ pub(super) async fn compare(
 async fn parting_from_backup(replica: &ReplicaHandle, backup: Option<&Source>) -> Result<Option<Height>, Failure> {
     let Some(backup) = backup else { return Ok(None) };
     let chain = backup.index.ledgers.get(&replica.ledger).and_then(|kept| kept.chain.as_ref());
-    for blocks in chain.iter().flat_map(|chain| &chain.blocks) {
+    // The backup has no chain of a topic that was deleted after the disk's snapshot.
+    let unchained = backup.index.evidence.get(&replica.ledger).and_then(|evidence| evidence.unchained.as_ref());
+    for blocks in chain.iter().flat_map(|chain| &chain.blocks).chain(unchained.iter().flat_map(|it| &it.blocks)) {
         for stretch in backup.read::<Vec<Stretch>>(blocks.piece).await?.unwrap_or_default() {
             let Stretch::Blocks(range) = stretch else { continue };
             for block in &range.blocks {

@@ -1,6 +1,8 @@
 //! Tests that a successor can export whatever its predecessor could, or that the backup says what it lacks.
 
-use crate::common::{BY_NETWORK, BY_OWNER, COMPACTED_AT_ONCE, SHORT_LIVED, assert_has, assert_lacks, holds, trade};
+use crate::common::{
+    BY_NETWORK, BY_OWNER, COMPACTED_AT_ONCE, GAP, SHORT_LIVED, assert_has, assert_lacks, holds, kept_records, trade,
+};
 use std::time::Duration;
 use waybill_checker::topics::{ACME, Topic, Writer};
 use waybill_sim::{Act, Joining, Sim, scenario};
@@ -75,6 +77,53 @@ fn the_receipts_of_deleted_topics_come_back_at_a_core_and_at_a_hidden_member() {
             sim.back_up(name);
             sim.restore(name);
             assert_eq!(exports(sim, name, partner, "acme.orders", 0..1), before, "at {name}");
+        }
+    });
+}
+
+#[test]
+fn a_reset_disk_that_has_gone_on_gets_the_receipts_of_a_topic_that_was_deleted_before_the_backup() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.share("acme", "orders", &[BY_OWNER], &["globex"]);
+        deliver(sim, "acme", "globex", "orders", 0);
+        sim.snapshot("acme");
+        deliver(sim, "acme", "globex", "orders", 1);
+        sim.delete_topic("acme", "orders");
+        sim.sleep(UNTIL_CUT);
+        let before = exports(sim, "acme", "globex", "acme.orders", 0..2);
+        sim.back_up("acme");
+        sim.stop("globex");
+        sim.roll_back("acme");
+        sim.start(&["acme"]);
+        sim.send("acme", "orders", "k=after-the-reset");
+        sim.stop("acme");
+
+        sim.spawn("globex");
+        sim.recover("acme", "--backup acme.backup");
+        assert_eq!(exports(sim, "acme", "globex", "acme.orders", 0..2), before);
+        assert_has(&kept_records(sim, "acme"), &["after-the-reset"]);
+    });
+}
+
+#[test]
+fn erasures_are_listed_after_a_cut_has_removed_the_block_of_one() {
+    scenario(|sim| {
+        cut_soon(sim, "*");
+        sim.configure("*", "evidence.retention", "10s");
+        sim.two_companies();
+        sim.share("acme", "orders", &[("file.delete.delay.ms", "0")], &["globex"]);
+        deliver(sim, "acme", "globex", "orders", 0);
+        sim.delete_records("acme", "orders", 1);
+        sim.erase("acme", "orders", 0);
+        sim.sleep(4 * UNTIL_CUT);
+        sim.counts("acme", "waybill_ledger_cut_blocks_total");
+        sim.back_up("acme");
+        sim.restore("acme");
+        sim.send("acme", "orders", "k=later");
+        sim.erase("acme", "orders", GAP + 1);
+        for (name, topic) in [("acme", "orders"), ("globex", "acme.orders")] {
+            sim.says(name, &format!("payload erase --topic {topic} --status"), &(GAP + 1).to_string());
         }
     });
 }
