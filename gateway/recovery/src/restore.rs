@@ -314,7 +314,7 @@ impl Restore {
         match loss_to_system_ledger(rejoin).filter(|_| rejoin.must_recreate(successor) && !self.loses_changes) {
             Some(loss) => Err(format!(
                 "{loss} Nothing was changed. Use a later backup if there is one. Otherwise add --lose-changes, and repeat afterwards \
-                 every grant, revocation, hold and removal since the backup"
+                 every change of your own topics, grants, holds and members since the backup"
             )
             .into()),
             None => Ok(()),

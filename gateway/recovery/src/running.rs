@@ -212,6 +212,7 @@ impl RestoringNode<'_> {
     pub async fn take_over(&self) -> Result<Vec<(LedgerId, Obstacle)>, Failure> {
         let deadline = self.deadline();
         let points = &BranchPoints::open(&self.directory.process().data_dir)?;
+        let began = Instant::now();
         loop {
             let mut steps = Vec::new();
             for (ledger, step) in self.node.plan_takeovers(self.without()).await {
@@ -222,8 +223,11 @@ impl RestoringNode<'_> {
             }
             let count = steps.len();
             let left = Vec::from_iter(join_all(steps).await.into_iter().flatten());
-            let is_final = |obstacle: &Obstacle| {
-                matches!(obstacle, Obstacle::OtherSuccessor(_) | Obstacle::OldRules | Obstacle::NoOptions)
+            let is_final = |obstacle: &Obstacle| match obstacle {
+                Obstacle::OtherSuccessor(_) | Obstacle::OldRules | Obstacle::NoOptions => true,
+                // An owner that still has the topic answers as soon as it has heard of the successor.
+                Obstacle::UnknownToOwner(_) => began.elapsed() >= 2 * MEMBERS_AWAITED,
+                _ => false,
             };
             if left.iter().all(|(_, obstacle)| is_final(obstacle)) || left.len() == count && Instant::now() >= deadline
             {

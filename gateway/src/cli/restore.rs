@@ -17,7 +17,7 @@ use waybill_types::NodeId;
 #[derive(Debug, clap::Args)]
 pub(super) struct RestoreArguments {
     /// The folder or bucket that `waybill backup` was given.
-    #[arg(value_name = "SOURCE", required_unless_present = "confirm")]
+    #[arg(value_name = "SOURCE", required_unless_present_any = ["confirm", "except"])]
     source: Option<String>,
     /// The directory of the organisation's root.
     #[arg(long, value_name = "DIR")]

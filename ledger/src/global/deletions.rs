@@ -165,8 +165,8 @@ fn takeover_leaving<'a>(known: &Terms, tip: Height, terms: &Terms, ends: &'a [Pr
     (takeover.last.height < tip && lost.has_organisations_of(&known.current().membership)).then_some(takeover)
 }
 
-/// Translates a successor's erasure for a copy that is on a branch, which ends at `tip`. Returns `None` if it names only
-/// offsets that the successor has used for other records.
+/// Translates a successor's erasure for a copy that is on a branch, which ends at `tip`. Returns `None` if it names
+/// only offsets that the successor has used for other records.
 fn on_branch(erasure: Erasure, takeover: &Takeover, tip: Height) -> Option<Erasure> {
     let reused_from = takeover.last.next_offset + Offset::from(takeover.skipped);
     // No rewrite in the branch has carried this erasure out, whatever its height.

@@ -84,14 +84,19 @@ impl StopSignal {
 
     pub fn supersede(&self, reason: Superseded) -> Superseded {
         self.work.stop();
-        if self.superseded().is_none() {
+        // The channel's lock lets only one of several simultaneous proofs write the file.
+        self.stop.send_if_modified(|stop| {
+            if matches!(stop, Some(Stop::Superseded(_))) {
+                return false;
+            }
             tracing::error!("{reason}");
             // Store the reason, because the peer that showed the proof may be offline at the next start.
             if let Err(error) = files::store(&self.dir.join(FILE), &reason.to_bytes()) {
                 tracing::error!(%error, "cannot note that this node must not start again");
             }
-            self.stop.send_replace(Some(Stop::Superseded(reason.clone())));
-        }
+            *stop = Some(Stop::Superseded(reason.clone()));
+            true
+        });
         reason
     }
 

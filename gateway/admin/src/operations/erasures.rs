@@ -172,7 +172,7 @@ fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, ListError> {
             }
         }
         for (reader, erasures) in reader.iter().map(|reader| (reader, reader.erasures())) {
-            // An erasure of batches that were deleted already stays in the replica's list, even if its block is cut off.
+            // An erasure of batches that were deleted already stays in the replica's list after its block is cut off.
             let cut_height = global.cut_at(ledger).height.max(reader.skipped_height());
             let is_new = |erasure: &&Erasure| erasure.height > cut_height && !found.contains_key(*erasure);
             for erasure in Vec::from_iter(erasures.iter().filter(is_new)) {

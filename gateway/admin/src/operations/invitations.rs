@@ -14,6 +14,7 @@ use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_identity::invitation::{Code, Invitation, Pin};
+use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::roster::{CORE_MAX, Roster};
 use waybill_node::joining::{CodeError, Issued, ProposalError, Replacement, Usage};
 use waybill_types::address::{CHOSEN_AT_START, to_dial};
@@ -242,11 +243,25 @@ fn issue(broker: &Broker, invitation: Invitation, signature: Option<Signature>) 
             let advice = if_its_root_is_lost(broker, &org);
             remarks.push(format!("{org} was removed, so this code WORKS ONLY WITH ITS ROOT. {advice}."));
         }
+        if !roster.has_known(&org) && is_forgotten(broker, &org) {
+            remarks.push(format!(
+                "{org} had joined before the restore. If it still has its node, that is now READMITTED BY ITSELF within a \
+                 minute, and needs neither this code nor an approval."
+            ));
+        }
         remarks.push(what_it_will_see(broker, &invitation));
     }
     let has_replaced = make_valid(broker, invitation, signature.is_some())?;
     remarks.extend(has_replaced.then(|| format!("The earlier code for {org} is withdrawn.")));
     Ok(remarks.join("\n"))
+}
+
+/// Whether a member that our backup lacks has asked to come back.
+fn is_forgotten(broker: &Broker, org: &OrgId) -> bool {
+    let is_about_it = |finding: &Finding| {
+        finding.kind == Check::ForgottenMember.kind() && finding.subject == Subject::Partner(org.clone())
+    };
+    broker.ledgers.organisation().alerts(|alerts| alerts.iter().any(|alert| is_about_it(&alert.finding)))
 }
 
 /// Checks that this node may invite, and that a signature, if there is one, is its own.

@@ -42,10 +42,10 @@ impl AdminCommand for Recovering {
                 }
                 Recovering::LeaveBranches => match broker.branches.leave_all().await.map_err(RecoveringError)? {
                     Some(dir) => {
-                        format!(
-                            "The branches are kept in {}. The node starts again by itself. Check `waybill status` in a minute: further branches may show.",
-                            dir.display()
-                        )
+                        // A hidden member's branch of the system ledger has no files.
+                        let kept = dir.is_dir().then(|| format!("The branches are kept in {}. ", dir.display()));
+                        kept.unwrap_or_default()
+                            + "The node starts again by itself. Check `waybill status` in a minute: further branches may show."
                     }
                     None => "The node has no branch to leave.".to_owned(),
                 },

@@ -46,9 +46,13 @@ pub use schedule::{Due, keeps_system_ledger_alone};
 use waybill_ledger::state_machine::SystemState;
 use waybill_types::LedgerId;
 
-/// Describes a ledger for the operator, such as `orders, partition 3`.
+/// Describes a ledger for the operator, such as `orders, partition 3`. It names the owner too, if several topics have
+/// that name.
 pub fn describe(system: &SystemState, ledger: LedgerId) -> String {
     match system.topic(ledger.topic) {
+        Some(topic) if system.topics_named(&topic.name).nth(1).is_some() => {
+            format!("{}, partition {}", topic.full_name(), ledger.partition)
+        }
         Some(topic) => format!("{}, partition {}", topic.name, ledger.partition),
         None if ledger == LedgerId::SYSTEM => "the system ledger".to_owned(),
         None => ledger.to_string(),

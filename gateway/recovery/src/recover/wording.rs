@@ -168,7 +168,7 @@ impl Request {
                 "Has the network admit the node and dismiss the lost one, restarts the node, and takes over its shared partitions."
             }
             Request::LeaveBranches => {
-                "Writes those blocks to files with their records and receipts, restarts the node, and follows the takeover."
+                "Writes the partitions among them to files with their records and receipts, restarts the node, and follows the takeover."
             }
         }
     }
@@ -179,7 +179,7 @@ impl Repair {
         match self {
             Repair::Time => "sets the time of those ledgers back",
             Repair::Blocks => "takes the blocks from the backup, or else goes on without them",
-            Repair::Takeover => "takes over those partitions",
+            Repair::Takeover => "takes over those partitions, or says why it cannot",
             Repair::Batches => "takes those batches that the backup has",
             Repair::Certificate => "renews the certificate for links",
             Repair::Examination => "compares its ledgers with partners', and makes a successor if it was reset",
@@ -226,7 +226,9 @@ impl Loss {
                  again from its branches. A topic that was deleted here is deleted for partners too.",
                 count(*topics, "topic")
             ),
-            Loss::SinceBackup => "What only the lost node knew after its backup.".into(),
+            Loss::SinceBackup => "What only the lost node knew after its backup. If hidden members prove later changes, the \
+                restore names them, and goes on only with --lose-changes."
+                .into(),
             Loss::NamedEarlier(text) => text.clone(),
             Loss::WholeLedger(ledger) => format!(
                 "{ledger}: no copy is in reach. Name a backup with --backup, or delete the topic and create it again."
@@ -329,8 +331,8 @@ impl fmt::Display for Refusal {
                  all others are lost"
             ),
             Refusal::StateLost => f.write_str(
-                "this node's journal is lost, and with it its users, groups and private topics: name a backup with \
-                 --backup",
+                "this node's journal is lost, and with it its users, groups and private topics: check that its disk \
+                 is mounted, or name a backup with --backup",
             ),
         }
     }

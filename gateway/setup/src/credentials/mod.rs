@@ -42,8 +42,8 @@ static KEY_ALGORITHM: &rcgen::SignatureAlgorithm = &rcgen::PKCS_ECDSA_P256_SHA25
 
 /// What every command adds when it needs a root that it cannot find.
 pub const IF_THE_ROOT_IS_LOST: &str = "If every copy of the root is lost, nobody can replace it or read the backups, \
-    and a node that still runs can trade only until its certificate expires. Ask another organisation of the core to \
-    invite you under a new name, and run `waybill join` with a new --dir";
+    and a node that still runs can trade only until its certificate expires. If the core has another \
+    organisation, ask it to invite you under a new name, and run `waybill join` with a new --dir";
 
 /// Why keys or certificates cannot be made or used.
 #[derive(Debug, thiserror::Error)]

@@ -70,6 +70,12 @@ pub enum Obstacle {
     /// A party's node has not reported its height.
     #[error("node {0} of {1} has not reported its latest block: wait for it, or use --without {1}")]
     Unanswered(NodeId, OrgId),
+    /// The topic's owner responds, but has not reported its height, and the system ledger may lack its deletion.
+    #[error(
+        "its owner {0} is connected, but does not report it. If {0} has deleted the topic, it goes here too once {0} has \
+         run `waybill recover --yes`"
+    )]
+    UnknownToOwner(OrgId),
     /// Another node of our organisation has not reported its height.
     #[error("node {0} has not reported its latest block: start it, or dismiss it if it is lost too")]
     SiblingAway(NodeId),
@@ -175,6 +181,11 @@ impl Oversight {
         if let Some(known) = in_core.max().filter(|known| *known > certified) {
             return Err(Obstacle::BehindNetwork(known, certified));
         }
+        let may_have_deleted = |node, org: &OrgId| {
+            global.was_system_taken_over()
+                && global.system().owner_of(replica.ledger.topic) == Some(org)
+                && context.responding().contains(&node)
+        };
         let mut left_out = BTreeSet::new();
         for (node, height) in copies.into_iter().chain(witnessed) {
             let Some(Member { org, .. }) = roster.member(node) else { continue };
@@ -184,6 +195,7 @@ impl Oversight {
                 _ if without.contains(org) && org != own => drop(left_out.insert(org.clone())),
                 Some(height) => return Err(Obstacle::Behind(org.clone(), height, certified)),
                 None if org == own => return Err(Obstacle::SiblingAway(node)),
+                None if may_have_deleted(node, org) => return Err(Obstacle::UnknownToOwner(org.clone())),
                 None => return Err(Obstacle::Unanswered(node, org.clone())),
             }
         }

@@ -50,12 +50,12 @@ pub(super) async fn run(context: Context) {
     }
 }
 
-/// Blames the owner, unless it may be waiting for its operator: an owner that has yet to follow a takeover of the system
-/// ledger cannot admit any node that has joined since.
+/// Blames the owner, unless it may be waiting for its operator: an owner that has yet to follow a takeover of the
+/// system ledger cannot admit any node that has joined since.
 fn finding(context: &Context, owner: &OrgId, is_admitted: bool) -> Finding {
     if is_admitted || !context.network.global().was_system_taken_over() {
         return Finding::failed(Check::Unordered, Subject::Partner(owner.clone()));
     }
     let advice = format!("{owner} may not have followed the system ledger's takeover: ask it to run `waybill recover`");
-    Finding::failed(Check::Unordered, Subject::Topic).with("this node is not admitted", advice)
+    Finding::failed(Check::Unordered, Subject::Topic).with("advice", advice)
 }

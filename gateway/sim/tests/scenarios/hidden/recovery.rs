@@ -88,7 +88,7 @@ fn a_lone_core_goes_on_below_a_members_proof_only_on_its_operators_word() {
         // A member that was off meanwhile needs the operator's consent too.
         sim.spawn("hooli");
         assert_has(&sim.alert("acme", "forgotten-member").to_string(), &["hooli"]);
-        sim.waybill("acme", "invite hooli");
+        assert_has(&sim.try_waybill("acme", "invite hooli").stderr, &["READMITTED BY ITSELF"]);
         sim.says("acme", "partner list", "hooli");
         follow_the_core(sim, "hooli");
         exchange(sim, "acme", "hooli", "nail-orders", &[]);
