@@ -279,6 +279,7 @@ impl Follower {
         if let Some(system) = &system {
             rewinds.extend(&system.rewinds);
             system.keep_decisions(&self.branches).await?;
+            system.keep_groups(&self.branches.ledgers).await?;
         }
         self.branches.keep(&branches).await?;
         self.branches.release_payloads(&branches).await?;

@@ -7,19 +7,22 @@
 //! | a partner created a topic, or added partitions | they become branches from their first block |
 //! | a partner deleted a topic | it is back, and its ledgers are executed again |
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use waybill_consensus::node::{Diverged, Node, Rewinds};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::global::CheckedListing;
-use waybill_ledger::state_machine::SystemState;
+use waybill_ledger::organisation::{Command, EarlyStart, NoteTopics};
+use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_tasks::blocking;
 use waybill_types::entry::SystemChange;
 use waybill_types::plural::{agreeing, count};
-use waybill_types::{LedgerEntry, LedgerId};
+use waybill_types::{LedgerEntry, LedgerId, TopicId};
 
 use super::{Branch, Branches, Failure};
 use crate::backup::describe;
+use crate::ledgers::Ledgers;
 use crate::registry::decisions::AfterBranch;
 
 /// What leaving a branch of the system ledger means, beside the partitions that become branches.
@@ -36,6 +39,8 @@ pub(super) struct SystemBranch {
     pub unpublishable: Vec<String>,
     /// The partners' ledgers that keep their blocks, and are executed again.
     pub rewinds: Rewinds,
+    /// The partners' topics that the system ledger no longer has.
+    vanishing: BTreeMap<TopicId, Arc<Topic>>,
 }
 
 impl SystemBranch {
@@ -56,11 +61,14 @@ impl SystemBranch {
         let now = global.system();
         let mut rewinds = Rewinds::new();
         let mut unpublishable = Vec::new();
+        let mut vanishing = BTreeMap::new();
         for replica in unknown_to(node, &after) {
             let ledger = replica.ledger;
             if now.owner_of(ledger.topic) == Some(node.org()) && !decisions.can_repeat_topics {
                 unpublishable.push(describe(&now, ledger));
             }
+            let gone = now.topic(ledger.topic).filter(|it| it.owner != *node.org() && after.topic(it.id).is_none());
+            vanishing.extend(gone.map(|topic| (topic.id, topic.clone())));
             // The topic's owner may publish it again, and we must not then vote for other blocks at the same heights.
             let has_voted = replica.progress().borrow().member && !replica.membership().is_of_one_organisation();
             if has_voted && after.topic(ledger.topic).is_none() {
@@ -81,6 +89,7 @@ impl SystemBranch {
             decisions,
             unpublishable,
             rewinds,
+            vanishing,
         })
     }
 
@@ -109,6 +118,29 @@ impl SystemBranch {
         self.decisions.clone().keep(&branches.ledgers).await?;
         let again = self.network_changes.iter().map(|entry| (LedgerId::SYSTEM, entry.clone()));
         branches.change(|state| state.repeated.extend(again)).await
+    }
+
+    /// Lets the groups that read a vanishing topic begin at the start of the next one with its name. Their offsets go
+    /// with the topic, and its owner may create it again to send the lost records.
+    pub async fn keep_groups(&self, ledgers: &Ledgers) -> Result<(), Failure> {
+        let organisation = ledgers.organisation();
+        for group in organisation.groups() {
+            let committed = organisation.committed_all(&group).into_iter().map(|(topic, ..)| topic);
+            let read = committed.chain(organisation.positions(&group).into_keys().map(|ledger| ledger.topic));
+            let noted = organisation.group_topics(&group);
+            let mut early = BTreeMap::new();
+            for topic in read.filter_map(|id| self.vanishing.get(&id)) {
+                let names = [topic.full_name().to_string(), topic.name.to_string()];
+                let names = names.into_iter().chain(noted.committed_as.get(&topic.id).cloned());
+                early.extend(names.map(|name| (name, Some(EarlyStart::Waiting))));
+            }
+            if !early.is_empty() {
+                let note = Command::NoteTopics(NoteTopics { group, early, ..NoteTopics::default() });
+                let written = ledgers.write_organisation(note).await;
+                written.map_err(|_| "our organisation's ledger does not answer: start a majority of our nodes")?;
+            }
+        }
+        Ok(())
     }
 
     /// Replaces our extract, if this node has one.
