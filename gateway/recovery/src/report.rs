@@ -146,6 +146,10 @@ impl Report<'_> {
                 some_of(unheard)
             ));
         }
+        if system.decisions().is_some_and(|decisions| decisions.has_lost_entries()) {
+            say("Retention and compaction of your shared topics wait for your confirmation: check their settings first."
+                .into());
+        }
         if system.roster().are_we_unadmitted() {
             say(RUNS_ALONE.into());
         } else if withheld > 0 {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::state_machine::{Settings, UploadStage};
 use waybill_node::deletion::retention::delete_before;
+use waybill_node::deletion::sparing::is_spared;
 use waybill_node::holds;
 use waybill_node::ledgers::Partition;
 use waybill_node::names::Naming;
@@ -51,7 +52,10 @@ pub(super) async fn run(log: Arc<FileTopicState>, naming: Naming, check_every: D
                 log.drop_files(truncated, DropReason::Expired, None).await?;
                 drop_superseded(&log, &partition, &mut after).await?;
                 if expired_at.elapsed() >= check_every && knows_own_decisions(node).await {
-                    expire(&log, &log.partition()?).await?;
+                    let partition = log.partition()?;
+                    if !is_spared(&node.global().system(), &partition.topic) {
+                        expire(&log, &partition).await?;
+                    }
                     expired_at = Instant::now();
                 }
             }

@@ -10,6 +10,7 @@ use waybill_types::files::DropReason;
 use waybill_types::{Height, LedgerEntry, Offset, Outcome};
 
 use crate::backup::describe;
+use crate::deletion::sparing::decides_removal;
 use waybill_types::plural::count;
 
 /// Blocks of this node that the ledger goes on without.
@@ -98,6 +99,8 @@ impl fmt::Display for Branch {
 
 /// Returns the part of an entry that must stay in force once the branch is left. Both histories have the same batches
 /// before the offset `end`.
+///
+/// A change of retention or compaction counts too. The successor takes it back only if it keeps more records.
 pub(super) fn restriction(entry: LedgerEntry, end: Offset) -> Option<LedgerEntry> {
     match entry {
         LedgerEntry::Erase(mut erase) if erase.first < end => {
@@ -114,6 +117,10 @@ pub(super) fn restriction(entry: LedgerEntry, end: Offset) -> Option<LedgerEntry
                 change.removed.retain(|rule| rule.allow);
                 change.added.retain(|rule| !rule.allow);
                 (change.removed.len() + change.added.len() > 0).then_some(SystemChange::AlterAccess(change))
+            }
+            SystemChange::AlterSettings(mut change) => {
+                change.changes.retain(|(name, _)| decides_removal(name));
+                (!change.changes.is_empty()).then_some(SystemChange::AlterSettings(change))
             }
             // A change of the network is kept, because roots have signed it and it may remove an organisation.
             change @ SystemChange::ChangeNetwork(_) => Some(change),

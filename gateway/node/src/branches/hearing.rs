@@ -162,7 +162,7 @@ fn proved_restrictions(
     Ok(found)
 }
 
-/// Returns the part of a leaf that takes access away. Of the changes of the network, only a removal does.
+/// Returns the part of a leaf that is a [`restriction`]. Of the changes of the network, only a removal is.
 fn restriction_in(leaf: &Leaf) -> Option<LedgerEntry> {
     match &leaf.entry {
         LedgerEntry::System(SystemChange::ChangeNetwork(change)) if !change.part.nodes.is_empty() => None,

@@ -206,10 +206,14 @@ impl Branches {
         if found.is_empty() {
             return Ok(());
         }
-        tracing::warn!(%ledger, "a partner has shown erasures or revocations that were lost, and they are made again");
+        tracing::warn!(%ledger, "a partner has shown erasures, revocations or settings that were lost");
         self.change(|state| {
+            let system = self.ledgers.system();
             for (_, entries) in found.into_iter().filter(|(block, _)| state.heard.insert(*block)) {
-                state.repeated.extend(entries.into_iter().map(|entry| (ledger, entry)));
+                for entry in entries {
+                    let taken = restrictions::to_take_back(&system, &state.repeated, entry);
+                    state.repeated.extend(taken.map(|entry| (ledger, entry)));
+                }
             }
         })
         .await

@@ -12,14 +12,17 @@ use waybill_consensus::node::{Node, Stretch};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::global::Anchor;
 use waybill_ledger::partition::decode_body;
+use waybill_ledger::state_machine::SystemState;
 use waybill_links::Service;
 use waybill_protocol::error::Refusal;
 use waybill_storage::hint::Hint;
+use waybill_types::entry::SystemChange;
 use waybill_types::{Body, Digest, Header, Height, LedgerEntry, LedgerId, Membership, NodeId, codec_struct};
 
 use super::branch::restriction;
 use super::{Branch, Failure};
 use crate::backup::takeovers_since;
+use crate::deletion::sparing::keeping_more;
 use crate::ledgers::{Ledgers, is_executed};
 use crate::registry;
 
@@ -111,6 +114,25 @@ fn is_left_out(replica: &ReplicaHandle, lost: &Membership, range: &Anchor) -> Re
         head = header.previous;
     }
     Ok(true)
+}
+
+/// Returns what we take back of a restriction that a partner has shown. Of a change of settings, that is the part which
+/// keeps more records than the topic will once the `queued` entries are submitted.
+pub(super) fn to_take_back(
+    system: &SystemState,
+    queued: &[(LedgerId, LedgerEntry)],
+    shown: LedgerEntry,
+) -> Option<LedgerEntry> {
+    let LedgerEntry::System(SystemChange::AlterSettings(lost)) = &shown else { return Some(shown) };
+    let mut settings = system.topic(lost.topic)?.policy.settings.clone();
+    for (_, entry) in queued {
+        if let LedgerEntry::System(SystemChange::AlterSettings(change)) = entry
+            && change.topic == lost.topic
+        {
+            settings = change.applied_to(&settings);
+        }
+    }
+    keeping_more(lost, &settings).map(|change| LedgerEntry::System(SystemChange::AlterSettings(change)))
 }
 
 /// Submits an entry from a branch again. Returns false if that must be retried.

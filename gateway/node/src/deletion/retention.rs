@@ -2,6 +2,7 @@
 //!
 //! One of the owner's nodes normally submits the entry. If a deletion is an hour overdue, any other node may submit it.
 
+use super::sparing::is_spared;
 use crate::registry::decisions::knows_own_decisions;
 use futures_util::stream::{self, StreamExt};
 use std::time::Duration;
@@ -61,10 +62,14 @@ fn due(node: &Node, replica: &ReplicaHandle, now_ms: u64, check_every: Duration)
     let reader = &replica.reader;
     // Topics of files are skipped: files expire whole, and that needs their catalogue.
     let config = reader.config().filter(|config| !config.has_files)?;
+    let system = node.global().system();
+    let own_topic = system.topic(replica.ledger.topic).filter(|topic| topic.owner == *node.org());
+    if own_topic.is_some_and(|topic| is_spared(&system, topic)) {
+        return None;
+    }
     if config.owner == *node.org() && node.looks_after(replica.ledger) {
         // The state machine's configuration lacks `retention.bytes` of a compacted topic.
-        let topic = node.global().system().topic(replica.ledger.topic).cloned()?;
-        let retention = Settings::parse(&topic.policy.settings).ok()?.retention?;
+        let retention = Settings::parse(&own_topic?.policy.settings).ok()?.retention?;
         let log_start = reader.log_start_by(retention, now_ms).inspect_err(|error| {
             tracing::error!(parent: &replica.span(), ledger = %replica.ledger, %error, "failed to find the batches that retention should delete");
         });

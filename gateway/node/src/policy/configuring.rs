@@ -4,6 +4,7 @@
 //! follows only the configuration that was sequenced on that partition. Revocations take effect sooner, because
 //! gateways and connectors also check the system ledger.
 
+use crate::deletion::sparing::{is_spared, removing_no_more};
 use crate::hurrying;
 use crate::names::is_own_state;
 use crate::registry::decisions::knows_own_decisions;
@@ -110,10 +111,21 @@ fn next_config(topic: &Topic, replica: &ReplicaHandle, now_ms: u64) -> Option<Co
     topic.next_config(&*replica.reader.config()?, replica.reader.rules()?, now_ms)
 }
 
+/// The next configuration, without a shorter retention or a compaction for as long as the topic is spared those.
+fn due_config(node: &Node, topic: &Topic, replica: &ReplicaHandle) -> Option<Config> {
+    let next = next_config(topic, replica, node.time().latest_ms())?;
+    if !is_spared(&node.global().system(), topic) {
+        return Some(next);
+    }
+    let in_force = replica.reader.config()?;
+    let next = removing_no_more(next, &in_force);
+    (next != Config { version: next.version, ..Config::clone(&in_force) }).then_some(next)
+}
+
 async fn configure(node: &Node, ledger: LedgerId) {
     let Some(replica) = node.replica(ledger) else { return };
     let Some(topic) = own_topic(node, &replica) else { return };
-    let Some(config) = next_config(&topic, &replica, node.time().latest_ms()) else { return };
+    let Some(config) = due_config(node, &topic, &replica) else { return };
     let version = config.version;
     match replica.order(LedgerEntry::Config(config), Instant::now() + TIMEOUT).await {
         Ok(Outcome::Recorded) => {

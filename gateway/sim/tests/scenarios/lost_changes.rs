@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use crate::common::{GAP, assert_has, assert_lacks, forgets, holds, is_healthy, kept_records};
-use waybill_sim::{Batch, Joining, Sim, scenario};
+use waybill_sim::{Batch, Joining, Protocol, Reset, Sim, scenario};
 
 const SHORT_RETENTION: (&str, &str) = ("retention.ms", "20000");
 const NO_RETENTION: (&str, &str) = ("retention.ms", "-1");
@@ -15,7 +15,7 @@ fn a_hidden_supplier_keeps_all_that_it_has_decided_since_the_buyers_backup() {
     scenario(|sim| {
         hub(sim, true);
         decide_after_backup(sim);
-        restore_buyer(sim);
+        assert_has(&restore_buyer(sim), &["doomed, partition 0: NOT taken over: its owner globex is connected"]);
         assert_lacks(&sim.says("globex", "recover", "published again"), &["can no longer read"]);
         sim.send("globex", "created-shared", "c=before-following");
         follow(sim, "globex");
@@ -371,6 +371,75 @@ fn a_revoked_supplier_that_stays_on_a_branch_carries_out_later_erasures_and_keep
         follow(sim, "globex");
         forgets(sim, "globex", "erased-afterwards");
         assert!(["survives", "only-in-the-branch-5"].iter().all(|text| sim.is_on_disk("globex", text)));
+    });
+}
+
+#[test]
+fn a_retention_that_the_buyer_had_lifted_deletes_nothing_after_its_restore() {
+    lifts_retention(true, false);
+}
+
+#[test]
+#[ignore = "slow: takes several processor seconds"]
+fn nor_does_it_if_the_supplier_was_off_whether_members_are_hidden_or_not() {
+    [true, false].into_iter().for_each(|is_hidden| lifts_retention(is_hidden, true));
+}
+
+fn lifts_retention(is_hidden: bool, is_off: bool) {
+    scenario(move |sim| {
+        hub(sim, is_hidden);
+        sim.stop("initech");
+        sim.share("acme", "lifted", &[SHORT_RETENTION], &["globex"]);
+        sim.share("acme", "shortened", &[], &["globex"]);
+        sim.share("acme", "expiring", &[SHORT_RETENTION], &["globex"]);
+        ["lifted", "shortened", "expiring"].iter().for_each(|topic| sim.send("acme", topic, "a=first"));
+        sim.has_signed("acme", "lifted", 0, "received globex");
+        sim.back_up("acme");
+        sim.alter("acme", "lifted", &[NO_RETENTION]).expect("a setting");
+        sim.alter("acme", "shortened", &[("retention.ms", "3600000")]).expect("a setting");
+        sim.sleep(Duration::from_secs(5));
+        if is_off {
+            sim.stop("globex");
+        }
+        restore_buyer(sim);
+        sim.waybill("acme", "restore --confirm");
+        sim.sleep(Duration::from_secs(30));
+        if is_off {
+            sim.spawn("globex");
+        }
+        sim.has_setting("acme", "lifted", NO_RETENTION);
+        follow(sim, "globex");
+        sim.reads("acme", "expiring", "");
+        sim.reads("acme", "lifted", "0:a=first");
+        sim.reads("globex", "acme.lifted", "0:a=first");
+        sim.has_setting("acme", "shortened", NO_RETENTION);
+    });
+}
+
+#[test]
+fn a_suppliers_groups_skip_nothing_of_a_lost_topic_that_the_buyer_creates_again() {
+    scenario(|sim| {
+        hub(sim, true);
+        sim.back_up("acme");
+        sim.grant("acme", "globex", "later");
+        trade(sim, "acme", "globex", "later");
+        sim.commit("globex", "billing", "acme.later", 1);
+        let worker = sim.sharing_member_at_latest("globex", "workers", "acme.later");
+        sim.eventually("the share group has begun", |sim| {
+            sim.send("acme", "later", "a=lost");
+            let acquired = sim.try_acquire(&worker, 10).unwrap_or_default();
+            holds(!acquired.is_empty(), "it has got nothing")
+        });
+        restore_buyer(sim);
+        sim.waybill("acme", "restore --confirm");
+        sim.says("globex", "recover", "later, partition 0");
+        follow(sim, "globex");
+
+        sim.share("acme", "later", &[], &["globex"]);
+        sim.send("acme", "later", "b=again c=again");
+        sim.reads("globex", "acme.later", "0:b=again 1:c=again");
+        sim.polls(&sim.group_member(&["globex"], Protocol::Classic, Reset::Latest, "billing", "acme.later"), "b c");
+        sim.acquires(&sim.sharing_member_at_latest("globex", "workers", "acme.later"), 10, "0#1 1#1");
     });
 }
 

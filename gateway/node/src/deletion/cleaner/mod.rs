@@ -25,6 +25,7 @@ mod rewrite;
 mod schedule;
 
 use super::in_log::{deleted_of_first_batch, erasures_in_log};
+use super::sparing::is_spared;
 use crate::policy::settings::{Compaction, compaction};
 use crate::retry::Retry;
 use crate::{siblings, unarchived};
@@ -192,7 +193,9 @@ impl Log<'_> {
             state.erasing.note(self.rewrite_erased().await?, began, ERASING_RETRY_MAX);
             state.erased_through = newest;
         }
-        let Some(settings) = self.compaction().filter(|_| state.next_compaction <= Some(began)) else { return Ok(()) };
+        let Some(settings) = self.own_compaction().filter(|_| state.next_compaction <= Some(began)) else {
+            return Ok(());
+        };
         // Compaction depends on the age of batches and tombstones, so it waits until the time is certain.
         let Some(now_ms) = self.node.time().certain_ms() else { return Ok(()) };
         let retries = !state.compacting.is_waiting();
@@ -215,5 +218,12 @@ impl Log<'_> {
     fn compaction(self) -> Option<Compaction> {
         self.replica.reader.config().filter(|config| config.compacted)?;
         compaction(&self.node.global().system().topic(self.replica.ledger.topic)?.policy.settings)
+    }
+
+    /// How our own batches are compacted now.
+    fn own_compaction(self) -> Option<Compaction> {
+        let system = self.node.global().system();
+        let topic = system.topic(self.replica.ledger.topic)?;
+        self.compaction().filter(|_| topic.owner != *self.node.org() || !is_spared(&system, topic))
     }
 }
