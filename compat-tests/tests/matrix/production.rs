@@ -112,8 +112,13 @@ fn the_installed_backups_refuse_a_missing_disk_try_again_and_follow_a_hidden_cor
         systemd-analyze verify waybill-backup.timer waybill-extra-backup.timer 2>&1 | (! grep waybill-)",
     );
     expect_services(&machine, "waybill-backup.timer waybill-extra-backup.timer");
-    // The test starts the services itself.
-    machine.run("systemctl stop waybill-backup.timer waybill-extra-backup.timer");
+    // The test starts the services itself, and more often than the five times in ten seconds that systemd allows.
+    machine.run(
+        "for unit in waybill-backup waybill-extra-backup; do
+            systemctl stop $unit.timer; mkdir /run/systemd/system/$unit.service.d
+            printf '[Unit]\\nStartLimitIntervalSec=0\\n' >/run/systemd/system/$unit.service.d/often.conf
+        done; systemctl daemon-reload",
+    );
     let status = || machine.run("waybill status");
     let index = || machine.run("sha256sum </mnt/backup/acme/waybill-backup");
     let extra_run = || {
