@@ -145,9 +145,13 @@ pub(crate) fn check_not_withheld(ledgers: &Ledgers, name: &str, partition: Optio
         // A deleted topic has no replicas, but the blocks that we had are still here.
         kept || global.height(ledger) > 0 && global.whole_height(ledger) == global.height(ledger)
     };
-    let mut asked = topic.ledgers().filter(|ledger| partition.is_none_or(|only| only == ledger.partition));
+    let asked = || topic.ledgers().filter(|ledger| partition.is_none_or(|only| only == ledger.partition));
+    // A former party has nothing of a partition that began after it had last followed the topic.
+    let is_over = global.system().topic(topic.id).is_none_or(|now| now.parties().all(|party| *party != ledgers.org));
+    let is_missed = |ledger| is_over && global.height(ledger) == 0;
+    let has_all = asked().any(is_here) && asked().all(|ledger| is_here(ledger) || is_missed(ledger));
     let is_for_core = topic.visibility() == Visibility::Network;
-    if is_for_core && !ledgers.consensus.is_member() || asked.all(is_here) {
+    if is_for_core && !ledgers.consensus.is_member() || has_all || asked().next().is_none() {
         return Ok(());
     }
     if is_for_core {
