@@ -18,7 +18,9 @@ use waybill_consensus::node::{Node, Seeding};
 use waybill_consensus::wall_ms;
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::partition::ReadError;
-use waybill_node::backup::{INHERITED_BACKUP_FILE, Index, LastBackup, RestoreCatchUp, RestoreState, State};
+use waybill_node::backup::{
+    EXTRACT_FILE, INHERITED_BACKUP_FILE, Index, LastBackup, RestoreCatchUp, RestoreState, State,
+};
 use waybill_node::backup_ends;
 use waybill_node::branch_points;
 use waybill_node::branches::{self, Branch, Branches};
@@ -253,8 +255,11 @@ impl Handover {
             .clone();
         let root = agreement.roster().part(&lost.org).ok_or("the organisation has left the network")?.org.root_key;
         let mut state = self.state.clone();
-        let ends = backup.as_ref().and_then(|backup| backup.state.files.get_key_value(backup_ends::FILE));
-        state.files.extend(ends.map(|(name, ends)| (name.clone(), ends.clone())));
+        // Without the backup's extract, a hidden member would refuse the blocks of topics that its disk does not know.
+        for name in [backup_ends::FILE, EXTRACT_FILE] {
+            let file = backup.as_ref().and_then(|backup| backup.state.files.get(name));
+            state.files.extend(file.map(|file| (name.to_owned(), file.clone())));
+        }
         let (index, pieces) = backup.map(|backup| (backup.index, backup.pieces)).unzip();
         let (mut ledgers, received, evidence) =
             index.map(|index| (index.ledgers, index.received, index.evidence)).unwrap_or_default();

@@ -107,6 +107,40 @@ fn a_reset_disk_that_has_gone_on_gets_the_receipts_of_a_topic_that_was_deleted_b
 }
 
 #[test]
+fn a_member_exports_a_deleted_topic_although_it_has_missed_one_of_its_partitions() {
+    scenario(|sim| {
+        sim.found_hidden("acme");
+        sim.join("globex", Joining::BehindFirewall);
+        sim.share("acme", "orders", &[], &["globex"]);
+        deliver(sim, "acme", "globex", "orders", 0);
+        let before = exports(sim, "globex", "acme", "acme.orders", 0..1);
+        sim.back_up("globex");
+        sim.stop("globex");
+        sim.grow_topic("acme", "orders", 2);
+        sim.delete_topic("acme", "orders");
+        sim.restore("globex");
+        assert_eq!(exports(sim, "globex", "acme", "acme.orders", 0..1), before);
+    });
+}
+
+#[test]
+fn a_hidden_member_that_was_reset_gets_the_receipts_of_a_topic_that_only_its_backup_knows() {
+    scenario(|sim| {
+        sim.found_hidden("acme");
+        sim.join("globex", Joining::BehindFirewall);
+        sim.snapshot("globex");
+        sim.share("acme", "orders", &[], &["globex"]);
+        deliver(sim, "acme", "globex", "orders", 0);
+        let before = exports(sim, "globex", "acme", "acme.orders", 0..1);
+        sim.back_up("globex");
+        sim.delete_topic("acme", "orders");
+        sim.roll_back("globex");
+        sim.recover("globex", "--backup globex.backup");
+        assert_eq!(exports(sim, "globex", "acme", "acme.orders", 0..1), before);
+    });
+}
+
+#[test]
 fn erasures_are_listed_after_a_cut_has_removed_the_block_of_one() {
     scenario(|sim| {
         cut_soon(sim, "*");
