@@ -10,7 +10,7 @@ use waybill_types::files::DropReason;
 use waybill_types::{Height, LedgerEntry, Offset, Outcome};
 
 use crate::backup::describe;
-use crate::deletion::sparing::decides_removal;
+use crate::policy::sparing::decides_removal;
 use waybill_types::plural::count;
 
 /// Blocks of this node that the ledger goes on without.

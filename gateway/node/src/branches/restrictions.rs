@@ -22,8 +22,8 @@ use waybill_types::{Body, Digest, Header, Height, LedgerEntry, LedgerId, Members
 use super::branch::restriction;
 use super::{Branch, Failure};
 use crate::backup::takeovers_since;
-use crate::deletion::sparing::keeping_more;
 use crate::ledgers::{Ledgers, is_executed};
+use crate::policy::sparing::keeping_more;
 use crate::registry;
 
 const TIMEOUT: Duration = Duration::from_secs(10);

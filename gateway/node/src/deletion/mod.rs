@@ -6,7 +6,6 @@
 //! | [`erase`] | records that their topic's owner or their sender wants destroyed |
 //! | [`cleaner`] | compacted and erased records, by rewriting their batches |
 //! | [`cutting`] | the blocks of deleted batches, from the ledgers |
-//! | [`sparing`] | nothing: it holds retention and compaction back after a restore |
 
 pub mod cleaner;
 pub mod cutting;
@@ -14,6 +13,5 @@ pub mod erase;
 pub mod erase_own;
 mod in_log;
 pub mod retention;
-pub mod sparing;
 
 pub use in_log::erasures_in_log;

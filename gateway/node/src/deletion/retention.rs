@@ -2,7 +2,7 @@
 //!
 //! One of the owner's nodes normally submits the entry. If a deletion is an hour overdue, any other node may submit it.
 
-use super::sparing::is_spared;
+use crate::policy::sparing::is_spared;
 use crate::registry::decisions::knows_own_decisions;
 use futures_util::stream::{self, StreamExt};
 use std::time::Duration;

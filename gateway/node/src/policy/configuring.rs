@@ -4,7 +4,7 @@
 //! follows only the configuration that was sequenced on that partition. Revocations take effect sooner, because
 //! gateways and connectors also check the system ledger.
 
-use crate::deletion::sparing::{is_spared, removing_no_more};
+use super::sparing::{is_spared, removing_no_more};
 use crate::hurrying;
 use crate::names::is_own_state;
 use crate::registry::decisions::knows_own_decisions;

@@ -1,7 +1,8 @@
 //! Decides what a topic may be: its name, [`settings`], [`ordering`] and the [`placement`] of its replicas.
 //!
 //! [`configuring`] carries a topic's policy from the system ledger to its partitions. [`reachability`] says which
-//! organisations cannot share it, and [`schema_topics`] gives it a place for its schemas.
+//! organisations cannot share it, and [`schema_topics`] gives it a place for its schemas. After a restore,
+//! [`sparing`] holds its retention and compaction back.
 
 pub mod by_hand;
 pub mod configuring;
@@ -10,6 +11,7 @@ pub mod placement;
 pub mod reachability;
 pub mod schema_topics;
 pub mod settings;
+pub mod sparing;
 
 use ring::rand::{SecureRandom, SystemRandom};
 use waybill_ledger::state_machine::{TopicNameError, check_topic_name};

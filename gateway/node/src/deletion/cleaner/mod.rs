@@ -25,8 +25,8 @@ mod rewrite;
 mod schedule;
 
 use super::in_log::{deleted_of_first_batch, erasures_in_log};
-use super::sparing::is_spared;
 use crate::policy::settings::{Compaction, compaction};
+use crate::policy::sparing::is_spared;
 use crate::retry::Retry;
 use crate::{siblings, unarchived};
 use parking_lot::Mutex;

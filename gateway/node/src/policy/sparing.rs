@@ -1,10 +1,10 @@
 //! Keeps the settings that a restore has brought back from removing records that later settings had spared.
 //!
 //! After our own takeover of the system ledger, a topic may have a retention that we had lifted since the backup. So
-//! nothing is removed by policy until partners have [shown](crate::branches) our lost changes, and we take back those
+//! nothing is removed by policy until partners have shown our lost changes, and we take back those
 //! that keep more. We take none that keeps less, because a partner could show that and leave out a later one.
 
-use crate::policy::settings::compaction;
+use super::settings::compaction;
 use waybill_ledger::state_machine::{Settings, SystemState, Topic};
 use waybill_types::access::AlterSettings;
 use waybill_types::entry::{Config, Retention};
