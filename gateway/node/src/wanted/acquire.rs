@@ -13,6 +13,7 @@ use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::authorise_sender;
 use waybill_storage::hint::Hint;
 use waybill_types::OrgId;
+use waybill_types::conditions::Sealing;
 
 /// Limits the pages that are under way from each organisation's nodes, over all partitions.
 #[derive(Default)]
@@ -87,6 +88,7 @@ impl Acquirer<'_> {
         let mut searches: Vec<_> = entries.iter().map(begin).collect();
         self.copy_from_siblings(&mut searches).await;
         self.pull_again(&mut searches).await;
+        self.copy_without_keys(&mut searches).await;
 
         let outcome = |search: &Search| match search {
             Search { is_found: true, .. } => Ok(()),
@@ -127,6 +129,43 @@ impl Acquirer<'_> {
                     }
                 }
             }
+        }
+    }
+
+    /// Copies the payloads of `key-on-receipt` batches that none of our other nodes can read.
+    ///
+    /// A revocation may come between our signature and the key, or the sender may withhold the key. The node that has
+    /// such a payload says that it cannot read the batch, and yet the organisation has lost nothing.
+    async fn copy_without_keys(self, searches: &mut [Search]) {
+        let is_nowhere = |search: &Search| !(search.is_found || search.is_awaited || search.has_earlier);
+        let mut open: Vec<_> = searches.iter_mut().filter(|search| is_nowhere(search)).collect();
+        open.retain(|search| search.entry.send.sealing() == Some(Sealing::KeyOnReceipt));
+        if open.is_empty() {
+            return;
+        }
+        let Some(holdings) = self.connector.holdings(&entries_of(&open)).await.or_log("batches count as unavailable")
+        else {
+            return open.iter_mut().for_each(|search| search.is_awaited = true);
+        };
+        let mut holdings = holdings.into_iter();
+        open.retain(|_| holdings.next().is_some_and(|holding| !holding.has_current));
+
+        let turns = self.turns.at(self.node.org());
+        let _turn = turns.acquire().await;
+        for sibling in siblings::connectors(self.node) {
+            for run in open.chunk_by_mut(|left, right| left.entry.sender == right.entry.sender) {
+                let copied = self.connector.copy_from(sibling, &entries_of(run), false).await;
+                for (search, copied) in run.iter_mut().zip(copied) {
+                    match copied {
+                        Ok(()) => search.is_found = true,
+                        Err(Lack::Lost) => {}
+                        Err(Lack::Outdated) => search.has_earlier = true,
+                        // This includes a payload that is stored here now, without its key.
+                        Err(_) => search.is_awaited = true,
+                    }
+                }
+            }
+            open.retain(|search| is_nowhere(search));
         }
     }
 

@@ -430,6 +430,32 @@ fn siblings_copy_without_a_grant() {
     });
 }
 
+/// An honest sender leaves the same state behind if it revokes the grant between the reader's signature and the key.
+#[test]
+fn a_batch_whose_key_never_came_is_lost_only_once_no_sibling_has_its_payload() {
+    scenario(|sim| {
+        sim.make_corruptible(&["globex"]);
+        sim.two_companies();
+        sim.misbehave("globex", "withhold-keys");
+        sim.share("globex", "invoices", &[ON_RECEIPT], &["acme"]);
+        sim.send("globex", "invoices", "a=amount-due");
+        sim.has_signed("globex", "invoices", 0, "received acme");
+        sim.revoke("globex", "acme", "invoices");
+        sim.grow_to_three("acme");
+        sim.sleep(A_WHILE);
+        assert_lacks(&format!("{:?}", sim.alerts("acme")), &["lost-payload"]);
+        assert_has(&sim.waybill("acme-2", "payload lost"), &["nothing is lost"]);
+        assert_eq!(sim.metric("acme-2", "waybill_connector_copied_payloads_total"), 1.0);
+
+        for name in ["acme", "acme-2", "acme-3"] {
+            sim.stop(name);
+            sim.delete(name, "data/inbox");
+        }
+        sim.start(&["acme", "acme-2", "acme-3"]);
+        sim.says("acme-2", "payload lost", "received, and lost");
+    });
+}
+
 #[test]
 fn a_new_node_says_that_it_lacks_a_revoked_topic_until_it_has_that() {
     scenario(|sim| {
