@@ -165,8 +165,8 @@ function skipTopic(data) {
   const names = () => data.list(() => data.org());
   const settings = () => data.list(() => [data.blob(), data.blob()]);
   const policy = () => [names(), names(), settings()];
-  const [create, addPartitions, publish] = [1, 3, 15];
-  const change = data.tag(create, addPartitions, publish);
+  const [create, addPartitions, publish, repeat] = [1, 3, 15, 25];
+  const change = data.tag(create, addPartitions, publish, repeat);
   data.blob();
   data.take(16);
   data.list(numbers);
@@ -177,11 +177,12 @@ function skipTopic(data) {
     if (hasPolicy) policy();
   });
   if (change === addPartitions) data.take(8 + 8);
-  if (change === publish) {
+  if (change === publish || change === repeat) {
     data.u64();
     settings();
-    data.list(() => [data.u32(), numbers()]);
   }
+  if (change === publish) data.list(() => [data.u32(), numbers()]);
+  if (change === repeat) data.blob();
 }
 
 /** @param {Reader} data */
