@@ -9,11 +9,11 @@ Reads product code only: no comments, tests or `#[cfg(test)]` items. Arguments n
 import doctest
 import re
 import sys
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
 import dropped_reads
-import tomllib
 
 ROOT = Path(__file__).resolve().parent.parent
 NOT_PRODUCT = {"compat-tests", "compat-tests/checker", "compat-tests/servers", "compat-tests/wire", "gateway/sim"}

@@ -9,7 +9,7 @@ fn main() {
     for (source, library) in [("src/clock.c", "clock.so"), ("src/browser/loopback.c", "loopback.so")] {
         println!("cargo::rerun-if-changed={source}");
         let mut cc = Command::new("cc");
-        cc.args(["-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", source, "-o"]).arg(out.join(library));
+        cc.args(["-std=gnu23", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", source, "-o"]).arg(out.join(library));
         assert!(cc.status().expect("the tests need a C compiler").success(), "{source} does not compile");
     }
 }

@@ -9,7 +9,7 @@
 # Needs BuildKit, Docker's builder since version 23: it leaves out the stage that is not asked for.
 ARG BINARY=compiled
 
-FROM rust:1.95-slim-trixie AS compiled
+FROM rust:1.100-slim-trixie AS compiled
 WORKDIR /source
 COPY . .
 # The caches stay with the builder: a second build compiles what has changed.

@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 150
     env:
       # That of docker/Dockerfile. A newer one brings new lints, which would fail changes that have nothing to do with them.
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       - uses: actions/checkout@v5
         with:
@@ -29,12 +29,28 @@ jobs:
           persist-credentials: false
       - name: Make room for target/
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet /usr/local/.ghcup
-      # The runner has rustup, CPython, Node.js, a JDK and Maven.
+      - name: Install GCC 16
+        run: |
+          sudo add-apt-repository --yes ppa:ubuntu-toolchain-r/test
+          sudo apt-get install --yes gcc-16 g++-16
+          sudo update-alternatives --install /usr/bin/cc cc /usr/bin/gcc-16 100
+          sudo update-alternatives --install /usr/bin/c++ c++ /usr/bin/g++-16 100
+      # The runner has rustup and Maven.
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

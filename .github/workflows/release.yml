@@ -27,7 +27,7 @@ jobs:
       # The binary needs a C library as new as the one it was built with, and the runner's is too new for Debian 12.
       - name: Build on Debian 12
         run: >-
-          docker run --rm --user "$(id -u):$(id -g)" --volume "$PWD:/source" --workdir /source rust:1.95-bookworm
+          docker run --rm --user "$(id -u):$(id -g)" --volume "$PWD:/source" --workdir /source rust:1.100-bookworm
           cargo build --profile dist --locked --package waybill --bin waybill
       - run: docker/package --binary target/dist/waybill
       - run: helm package docker/chart --destination target/package

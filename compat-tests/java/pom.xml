@@ -16,7 +16,7 @@
     <jackson.version>2.17.3</jackson.version>
     <!-- Kafka's clients log through SLF4J 1.7. -->
     <slf4j.version>1.7.36</slf4j.version>
-    <maven.compiler.release>17</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
 

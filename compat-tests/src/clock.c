@@ -7,7 +7,7 @@
 
 static long offset_s;
 
-__attribute__((constructor)) static void read_offset(void) {
+[[gnu::constructor]] static void read_offset() {
     const char *text = getenv("CLOCK_OFFSET_S");
     offset_s = text ? atol(text) : 0;
 }

@@ -1,7 +1,6 @@
-//! Runs Apicurio as a company's schema registry, and Confluent's serialisers and deserialisers. They need Maven, Java
-//! 21, Python and npm.
+//! Runs Apicurio as a company's schema registry, and Confluent's serialisers and deserialisers. They need Maven,
+//! Java, Python and npm.
 
-use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -38,7 +37,7 @@ impl Apicurio {
     /// A JVM with the options for this port, and the jar to give it. Apicurio is installed on first use.
     pub fn java(port: u16) -> (Command, PathBuf) {
         let installed = Installed::new("apicurio", "apicurio", Toolchain::Java, None).expect("Apicurio is installed");
-        let mut java = Command::new(java_21());
+        let mut java = Command::new("java");
         java.args(JAVA_OPTIONS).arg("-Dquarkus.http.host=127.0.0.1").arg(format!("-Dquarkus.http.port={port}"));
         java.args(["-Dquarkus.management.host=127.0.0.1", "-Dquarkus.management.port=0"]).env_remove("LD_LIBRARY_PATH");
         (java, installed.folder().join("target/dependency/quarkus-run.jar"))
@@ -86,17 +85,6 @@ pub fn install() {
     {
         Installed::new(name, name, toolchain, None).unwrap_or_else(|error| panic!("{name}: {error}"));
     }
-}
-
-/// Apicurio needs Java 21 or later, which may be installed beside an older default.
-fn java_21() -> PathBuf {
-    let is_new = |home: &PathBuf| {
-        let release = fs::read_to_string(home.join("release")).unwrap_or_default();
-        let version = release.lines().find_map(|line| line.strip_prefix("JAVA_VERSION=\""));
-        version.and_then(|version| version.split(['.', '"']).next()?.parse::<u32>().ok()) >= Some(21)
-    };
-    let mut homes = fs::read_dir("/usr/lib/jvm").into_iter().flatten().flatten().map(|entry| entry.path());
-    homes.find(is_new).map_or_else(|| "java".into(), |home| home.join("bin/java"))
 }
 
 /// The lines with which a node's `schema.listener` speaks plain HTTP, and needs no login.

@@ -134,7 +134,7 @@ pub(crate) async fn offer_forged(global: &Group, next: impl FnOnce() -> Option<C
 
 /// The takeover to show to a follower in place of the real one. Its root is in `NAME.root`, beside the instructions.
 pub(crate) fn false_takeover(real: &Takeover, system: &SystemState, follower: &OrgId) -> Option<Takeover> {
-    let mut takeover = Some(real.clone()).filter(|_| real.last.ledger != LedgerId::SYSTEM)?;
+    let mut takeover = (real.last.ledger != LedgerId::SYSTEM).then(|| real.clone())?;
     let misdeed = if UNDERSTATE_TAKEOVER.is_on() {
         takeover.certified = 1;
         UNDERSTATE_TAKEOVER

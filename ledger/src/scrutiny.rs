@@ -10,7 +10,7 @@ use crate::findings::{Check, Finding, Findings, Subject};
 use crate::keyring::Keyring;
 use crate::partition::{ProvedLeaf, Tip, VerifiedBlock, VerifiedCut, VerifyError, verify_range_by};
 use crate::signatures;
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RecursiveRwLock, RecursiveRwLockReadGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -66,9 +66,9 @@ pub struct Scrutiny {
 
 #[derive(Debug, Default)]
 struct Shared {
-    keyring: RwLock<Keyring>,
+    keyring: RecursiveRwLock<Keyring>,
     /// The block of the system ledger that has certified each key, except for those of the genesis.
-    certified_at: RwLock<BTreeMap<(NodeId, PublicKey), Height>>,
+    certified_at: RecursiveRwLock<BTreeMap<(NodeId, PublicKey), Height>>,
     is_in_force: AtomicBool,
     /// Since when each ledger has been refused for an unknown key.
     unknown_since: Mutex<BTreeMap<LedgerId, Instant>>,
@@ -77,7 +77,7 @@ struct Shared {
 
 impl Scrutiny {
     pub(crate) fn new(keyring: Keyring) -> Self {
-        let shared = Shared { keyring: RwLock::new(keyring), ..Shared::default() };
+        let shared = Shared { keyring: RecursiveRwLock::new(keyring), ..Shared::default() };
         Scrutiny { shared: Arc::new(shared), ..Scrutiny::default() }
     }
 
@@ -97,8 +97,8 @@ impl Scrutiny {
     }
 
     /// Every certified key that this node knows.
-    pub fn keyring(&self) -> RwLockReadGuard<'_, Keyring> {
-        self.shared.keyring.read_recursive()
+    pub fn keyring(&self) -> RecursiveRwLockReadGuard<'_, Keyring> {
+        self.shared.keyring.read()
     }
 
     /// Learns the keys from the network changes among these leaves of the system ledger.

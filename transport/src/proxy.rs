@@ -120,7 +120,7 @@ pub fn is_loopback(host: &str) -> bool {
 pub(crate) fn is_exempt(target: &Authority, list: &str) -> bool {
     let entries: Vec<&str> = list.split([',', ' ']).map(|entry| entry.strip_prefix("*.").unwrap_or(entry)).collect();
     // The matcher only says whether it would use a proxy, so any will do.
-    let matcher = Matcher::builder().https("http://proxy").no(entries.join(",")).build();
+    let matcher = Matcher::builder().https("http://proxy").no(entries.join(",")).build_lossy();
     entries.iter().any(|entry| *entry == "*" || target == entry)
         || format!("https://{target}").parse::<Uri>().is_ok_and(|uri| matcher.intercept(&uri).is_none())
 }

@@ -6,14 +6,14 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-static int is_local(const struct sockaddr *address) {
+static bool is_local(const struct sockaddr *address) {
     switch (address->sa_family) {
     case AF_INET:
         return ntohl(((const struct sockaddr_in *)address)->sin_addr.s_addr) >> 24 == IN_LOOPBACKNET;
     case AF_INET6:
         return IN6_IS_ADDR_LOOPBACK(&((const struct sockaddr_in6 *)address)->sin6_addr);
     default:
-        return 1;
+        return true;
     }
 }
 

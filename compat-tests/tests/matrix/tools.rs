@@ -98,7 +98,7 @@ mod full_run {
     use super::*;
 
     stories! {
-        "slow: takes minutes; needs a JDK and Maven, for Debezium also PostgreSQL, for Apicurio Java 21, for schemas Python",
+        "slow: takes minutes; needs a JDK and Maven, for Debezium also PostgreSQL, for schemas Python",
         mirror_maker_follows_kafka_through_two_networks: mirror::follows_kafka_through_two_networks,
         topics_reach_the_partners_kafka_exactly_once_across_kills: beside_kafka::topics_arrive_exactly_once_across_kills,
         flink_copies_exactly_once_across_a_failure: flink::copies_exactly_once_across_a_failure,

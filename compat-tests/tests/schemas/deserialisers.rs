@@ -64,7 +64,7 @@ fn all_say(registry: &Value, record: &(&str, &str, Vec<u8>), words: &str) {
 }
 
 #[test]
-#[ignore = "needs Maven, Java 21, Python and npm"]
+#[ignore = "needs Maven, Java, Python and npm"]
 fn confluents_deserialisers_read_two_partners_whose_ids_collide() {
     let _turn = turn::take();
     let at_acme = Apicurio::spawn();

@@ -13,7 +13,7 @@ use waybill_compat_tests::{disk, http, turn};
 use super::{avro, send};
 
 #[test]
-#[ignore = "needs Maven and Java 21"]
+#[ignore = "needs Maven and Java"]
 fn each_supplier_gets_the_schemas_of_its_own_topics() {
     let _turn = turn::take();
     let registry = Apicurio::spawn();

@@ -29,7 +29,7 @@ struct Story<'a> {
 }
 
 #[test]
-#[ignore = "needs Maven and Java 21"]
+#[ignore = "needs Maven and Java"]
 fn a_topics_readers_get_its_schemas_and_no_others() {
     let _turn = turn::take();
     let registry = Apicurio::spawn();

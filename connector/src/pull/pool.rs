@@ -57,6 +57,7 @@ impl Connection {
 
     /// On failure, returns the request if none of it can have reached the peer. It is then safe to resend, even if it
     /// is not idempotent.
+    #[expect(clippy::result_large_err, reason = "the response is about as large")]
     pub async fn send_once(&mut self, request: Request<Pieces>) -> Result<Response<Incoming>, Option<Request<Pieces>>> {
         if self.sender.ready().await.is_err() {
             return Err(Some(request));

@@ -11,6 +11,7 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::HeaderMap;
 use hyper::body::{Body as _, Frame, Incoming};
 use parking_lot::Mutex;
+use s3s::stream::aws_chunked_stream::AwsChunkedStreamError;
 use s3s::{Body, S3Error, S3Request, S3Result, StdError, s3_error};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -185,11 +186,12 @@ fn incomplete() -> S3Error {
     s3_error!(IncompleteBody, "the body is not as long as the request says, or its chunks are malformed")
 }
 
-/// Converts an error from reading a body. It goes by the message, because `s3s` keeps the types of these errors
-/// private.
+/// Converts an error from reading a body.
 fn unreadable(error: StdError) -> S3Error {
-    match error.to_string().rsplit(' ').next() {
-        Some("SignatureMismatch") => s3_error!(SignatureDoesNotMatch, "a chunk does not match its signature"),
+    match error.downcast_ref() {
+        Some(AwsChunkedStreamError::SignatureMismatch) => {
+            s3_error!(SignatureDoesNotMatch, "a chunk does not match its signature")
+        }
         _ => incomplete(),
     }
 }

@@ -184,7 +184,7 @@ fn unusable(error: KeyError) -> S3Error {
     }
 }
 
-/// Applies the checks on a signature that S3 makes and `s3s` does not. Otherwise, by adding an unsigned header, the
+/// Applies the checks on a signature that S3 makes, whatever `s3s` lets pass. Otherwise, by adding an unsigned header, the
 /// holder of a URL for one upload could copy any of its user's files.
 fn check_signed(visit: &UnadmittedRequest, headers: &HeaderMap) -> S3Result {
     let authorization = text(headers, "authorization");

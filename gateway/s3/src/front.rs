@@ -13,6 +13,7 @@ use hyper::body::{Body as _, Frame, Incoming};
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
+use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::header::X_AMZ_REQUEST_ID;
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{Body, S3Error, S3Result, StdError, s3_error};
@@ -33,18 +34,32 @@ const DECLARATION: &[u8] = br#"<?xml version="1.0" encoding="UTF-8"?>"#;
 #[derive(Clone)]
 pub struct Front {
     pub endpoint: Arc<Endpoint>,
-    service: S3Service,
 }
 
 impl Front {
-    pub fn new(endpoint: Arc<Endpoint>) -> Self {
+    /// Sets up `s3s` for one request, since the headers that need no signature differ from one to the next.
+    fn service(&self, visit: &UnadmittedRequest) -> S3Service {
+        let mut config = S3Config::default();
+        // The signature covers these as parameters of the query.
+        config.unsigned_amz_header_allowlist = visit.query_headers.iter().map(ToString::to_string).collect();
+        // The door accepts version 2 only in presigned URLs.
+        config.enable_sig_v2 = true;
+        // A file has its topic's size limit, and `Intake` limits what is held in memory.
+        config.put_object_max_size = None;
+        config.custom_route_max_body_size = None;
+        // An operation must see whether the client has stated a length.
+        config.normalize_content_length = false;
+        // The method and the subresource decide on the operation, whatever the parameter `x-id` claims.
+        config.operation_id_routing = false;
+
         let mut service = S3ServiceBuilder::new(Operations);
-        let door = Door(endpoint.clone());
+        let door = Door(self.endpoint.clone());
+        service.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
         service.set_auth(door.clone());
         service.set_access(door.clone());
         service.set_validation(door.clone());
         service.set_route(Writes(door));
-        Front { endpoint, service: service.build() }
+        service.build()
     }
 
     pub async fn answer(self, address: SocketAddr, request: Request<Incoming>) -> Response<Body> {
@@ -111,7 +126,9 @@ impl Front {
     ) -> Response<Body> {
         let arrived_at = Instant::now();
         let response = match request {
-            Ok(request) => self.service.call(request).await.unwrap_or_else(|_| failed(s3_error!(InternalError))),
+            Ok(request) => {
+                self.service(&visit).call(request).await.unwrap_or_else(|_| failed(s3_error!(InternalError)))
+            }
             Err(refusal) => failed(refusal),
         };
         let mut response = visit.intake.failure.lock().take().map_or(response, failed);

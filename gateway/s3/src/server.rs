@@ -31,7 +31,7 @@ pub fn serve(broker: Arc<Broker>, S3Listener { sockets, keystore, settings }: S3
         settings.idle_max,
         || metrics::counter!("waybill_s3_connections_refused_total").increment(1),
     );
-    let front = Front::new(Endpoint::new(broker, settings, is_served));
+    let front = Front { endpoint: Endpoint::new(broker, settings, is_served) };
     server.start(
         sockets,
         Arc::new(move |client, request| front.clone().answer(client.address, request).boxed()),

@@ -189,7 +189,7 @@ async fn start(kind: Kind, config: &Path) -> Result<Node, NodeError> {
 
 /// Does nothing unless systemd is listening.
 fn tell_systemd(what: &[sd_notify::NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(false, what) {
+    if let Err(error) = sd_notify::notify(what) {
         tracing::warn!(%error, "failed to notify systemd");
     }
 }

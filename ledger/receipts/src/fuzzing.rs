@@ -117,7 +117,7 @@ fn receipt_seeds() -> Vec<Vec<u8>> {
     let mailed = [page, format!("6\u{feff}{}", receipts[0].to_text().replace('\n', "\r\n"))].map(String::into_bytes);
     receipts
         .iter()
-        .zip([b'0', b'1', b'1'])
+        .zip(*b"011")
         .map(|(receipt, mode)| [&[mode], receipt.to_text().as_bytes()].concat())
         .chain([[b"2", &bundle[..]].concat(), fork])
         .chain(contents)

@@ -230,7 +230,7 @@ impl GlobalLedger {
             let range = self.read_range(part.ledger, first, frames)?;
             height = range.end;
             // Blocks that are already stored are still read, because the digest covers them.
-            let wanted = Some(range.command).filter(|_| height > self.shared_height(part.ledger));
+            let wanted = (height > self.shared_height(part.ledger)).then_some(range.command);
             let [before, after] = [range.takeover, range.succession].map(|step| step.map(Command::Succession));
             for command in [before, wanted, after].into_iter().flatten() {
                 if let Answer::Rejected(rejected) = self.apply_decoded(None, Some(command))? {

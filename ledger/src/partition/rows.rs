@@ -149,9 +149,6 @@ pub(super) fn tile_row(hashes: &[Digest]) -> Vec<u8> {
 
 /// Decodes a tile's row. Returns `None` if it is not a whole number of hashes.
 pub(super) fn tile_hashes(row: &[u8]) -> Option<Vec<Digest>> {
-    let hashes = row.chunks_exact(32);
-    if !hashes.remainder().is_empty() {
-        return None;
-    }
-    hashes.map(|hash| hash.try_into().ok().map(Digest)).collect()
+    let (hashes, rest) = row.as_chunks();
+    rest.is_empty().then(|| hashes.iter().copied().map(Digest).collect())
 }

@@ -221,7 +221,7 @@ fn value_seeds() -> Vec<Vec<u8>> {
     let outcomes = sample_outcomes();
     seeds.push(tagged(3, &Block { header, body: body.to_bytes(), outcomes: outcomes.clone() }));
     for (place, (entry, outcome)) in sample_entries().into_iter().zip(outcomes.iter().cycle()).enumerate() {
-        let origin = Some((envelope.header, place as u32)).filter(|_| place > 0);
+        let origin = (place > 0).then_some((envelope.header, place as u32));
         seeds.push(tagged(4, &Leaf { height: 2, time_ms: 9, origin, entry, outcome: *outcome }));
     }
     let certificate = sample_certificate();

@@ -11,7 +11,7 @@ mod full_run {
     use super::super::*;
 
     #[test]
-    #[ignore = "slow: takes a minute; needs Maven and Java 21"]
+    #[ignore = "slow: takes a minute; needs Maven and Java"]
     fn schemas_come_back_with_their_sender_and_a_lost_one_is_shared_again() {
         let _turn = turn::take();
         let registry = Apicurio::spawn();

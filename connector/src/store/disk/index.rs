@@ -128,8 +128,8 @@ impl Usage {
     }
 
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let mut numbers = bytes.chunks_exact(8).map(|number| number.try_into().map(u64::from_be_bytes));
-        let mut next = || numbers.next()?.ok();
+        let mut numbers = bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes);
+        let mut next = || numbers.next();
         Some(Usage { payloads: next()?, used_bytes: next()?, bytes: next()?, object_bytes: next()? })
     }
 

@@ -471,7 +471,7 @@ fn encode_removals(removed: impl Iterator<Item = (Key, Position)>) -> Bytes {
 
 /// The payloads listed in a removal record, and their positions.
 pub(in crate::store) fn removals_in(note: &Bytes) -> impl Iterator<Item = (Key, Position)> + '_ {
-    note.chunks_exact(REMOVAL_BYTES).filter_map(|removal| {
+    note.as_chunks::<REMOVAL_BYTES>().0.iter().filter_map(|removal| {
         let (key, position) = removal.split_at(16);
         Some((Key::from_bytes(key)?, Position::from_bytes(position.try_into().ok()?)))
     })

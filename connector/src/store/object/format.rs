@@ -83,13 +83,13 @@ pub(super) fn records(segment: u64, listing: &[u8]) -> Option<Vec<Listed>> {
     if listing_bytes(footer)? != listing.len() || crc32c::crc32c(listing) != crc {
         return None;
     }
-    let record = |record: &[u8]| {
+    let record = |record: &[u8; RECORD_BYTES]| {
         let offset = record[16..20].try_into().map(u32::from_be_bytes).ok()?;
         let length = record[20..].try_into().map(u32::from_be_bytes).ok()?;
         let position = Position { segment, offset };
         Some(Listed { position, stream: StreamId(record[..16].try_into().ok()?), length })
     };
-    listing.chunks_exact(RECORD_BYTES).map(record).collect()
+    listing.as_chunks().0.iter().map(record).collect()
 }
 
 #[cfg(test)]

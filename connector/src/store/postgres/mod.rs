@@ -366,8 +366,8 @@ impl Shared {
                     self.vacuum.on_deleted(commitments);
                 }
                 removed = removed + Removed { payloads, bytes };
-                let less = |used: u64| Some(used.saturating_sub(bytes));
-                let _ = self.used_bytes.fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
+                let less = |used: u64| used.saturating_sub(bytes);
+                self.used_bytes.update(Ordering::AcqRel, Ordering::Acquire, less);
             }
         }
         Ok(removed)

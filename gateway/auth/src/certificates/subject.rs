@@ -21,9 +21,9 @@ const KEYWORDS: [(&str, &str); 9] = [
 
 /// `None` if the certificate cannot be read.
 pub(super) fn of(certificate: &[u8]) -> Option<String> {
-    let parts = Certificate::from_der(certificate).ok()?.tbs_certificate.subject.0;
-    let parts =
-        parts.iter().rev().map(|part| Some(part.0.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+")));
+    let certificate = Certificate::from_der(certificate).ok()?;
+    let parts: Vec<_> = certificate.tbs_certificate().subject().iter_rdn().collect();
+    let parts = parts.iter().rev().map(|part| Some(part.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+")));
     Some(parts.collect::<Option<Vec<_>>>()?.join(","))
 }
 

@@ -77,11 +77,11 @@ fn open(dir: &Path) -> io::Result<Arc<File>> {
     DirBuilder::new().recursive(true).mode(0o750).create(dir)?;
     let mut file = OpenOptions::new().read(true).append(true).create(true).mode(0o640).open(dir.join(CURRENT))?;
     // A power cut may have left half a line, which must not swallow the next one.
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     if let Some(end) = file.metadata()?.len().checked_sub(1) {
         file.read_exact_at(&mut last, end)?;
     }
-    if last != [b'\n'] {
+    if last != *b"\n" {
         file.write_all(b"\n")?;
     }
     Ok(Arc::new(file))

@@ -78,7 +78,7 @@ impl<'a> OwnContent<'a> {
         if self.chunks.is_empty() && hasher.clone().finish() != self.sha256 {
             return Ok(None);
         }
-        self.hasher = Some(hasher).filter(|_| !self.chunks.is_empty());
+        self.hasher = (!self.chunks.is_empty()).then_some(hasher);
         Ok(Some(page))
     }
 

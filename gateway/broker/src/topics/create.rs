@@ -61,7 +61,7 @@ impl Topics {
         // An explicit assignment to other organisations' nodes overrides our default ordering.
         let is_ours = new.assigned.iter().flatten().all(|nodes| system.are_own(&self.ledgers.org, nodes));
         let usual = if system.roster().are_we_removed() { Ordering::Auto } else { self.settings.default_ordering };
-        let default = Some(usual).filter(|_| is_ours && system.rules().know_owner_ordering());
+        let default = (is_ours && system.rules().know_owner_ordering()).then_some(usual);
         let ordering = Ordering::of(&settings).or(default).filter(|ordering| *ordering != Ordering::Network);
         settings.extend(ordering.map(|ordering| (DEFAULT_ORDERING.to_owned(), ordering.to_string())));
         let by_hand = by_hand::after("", (0..).zip(new.assigned.iter().flatten()))

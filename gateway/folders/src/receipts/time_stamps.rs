@@ -124,13 +124,13 @@ impl Query {
         let token = at(response, &[1])?;
         let content = at(token, &[1, 0, 2])?;
         let is_of_type = |it, wanted| Ok::<_, der::Error>(at(it, &[0])?.decode_as::<ObjectIdentifier>()? == wanted);
-        let info = AnyRef::from_der(at(content, &[1, 0])?.decode_as::<OctetStringRef>()?.as_bytes())?;
+        let info = AnyRef::from_der(at(content, &[1, 0])?.decode_as::<&OctetStringRef>()?.as_bytes())?;
         // After version, policy, imprint, serial number and time, the nonce is the only integer.
         let nonce = fields(info)?.into_iter().skip(5).find(|field| field.tag() == Tag::Integer);
         Ok(is_of_type(token, SIGNED_DATA)?
             && is_of_type(content, TST_INFO)?
             && is_of_type(at(info, &[2, 0])?, SHA_256)?
-            && at(info, &[2, 1])?.decode_as::<OctetStringRef>()?.as_bytes() == self.sha256.0
+            && at(info, &[2, 1])?.decode_as::<&OctetStringRef>()?.as_bytes() == self.sha256.0
             && nonce.map(AnyRef::decode_as::<u64>).transpose()? == Some(self.nonce))
     }
 }

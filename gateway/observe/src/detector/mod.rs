@@ -114,7 +114,8 @@ impl Detection {
     fn take(&self) -> Vec<(Series, Tally)> {
         let since = std::mem::replace(&mut *self.taken_at.lock(), Instant::now());
         metrics::counter!("waybill_detector_dropped_total").increment(self.counters.take_dropped());
-        Some(self.counters.take()).filter(|_| since.elapsed() < STALE_AFTER).unwrap_or_default()
+        let counted = self.counters.take();
+        if since.elapsed() < STALE_AFTER { counted } else { Default::default() }
     }
 }
 

@@ -29,7 +29,7 @@ pub async fn list(call: &Call, request: S3Request<ListBucketsInput>) -> S3Result
     let buckets = topics.iter().take(limit).map(|(name, created_ms)| Bucket {
         name: Some(name.clone()),
         creation_date: Some(time(*created_ms)),
-        bucket_region: None,
+        ..Bucket::default()
     });
     Ok(ListBucketsOutput {
         buckets: Some(buckets.collect()),
@@ -51,7 +51,7 @@ pub async fn create(call: &Call, request: S3Request<CreateBucketInput>) -> S3Res
         opened = if is_new { Ok(()) } else { call.open(name).await.map(drop) };
     }
     match opened {
-        Ok(()) => Ok(CreateBucketOutput { location: Some(format!("/{name}")) }),
+        Ok(()) => Ok(CreateBucketOutput { location: Some(format!("/{name}")), bucket_arn: None }),
         Err(error @ FileError::NotOfFiles(_)) => Err(s3_error!(BucketAlreadyExists, "{error}")),
         Err(error) => Err(refused(error)),
     }

@@ -192,13 +192,13 @@ replace! {
     }
 
     /// A journal aborts after a failed write. That ends only its machine's process.
-    fn abort() -> () {
+    fn abort() -> ! {
         assert_eq!(coroutine::current_kind(), Some(Kind::Thread), "the process aborts");
         Machine::current()?.has_aborted.store(true, Ordering::Relaxed);
         coroutine::halt()
     }
 
-    fn exit(code: c_int) -> () {
+    fn exit(code: c_int) -> ! {
         panic!("the process exits with {code}")
     }
 }

@@ -171,7 +171,7 @@ impl GlobalLedger {
         };
         let replayed = match &before.state {
             Some(_) if Arc::ptr_eq(&leaves, &before.leaves) => None,
-            _ => Some(self.replay_extract(member, &leaves, Some(&*before).filter(|_| takeover.is_none()))),
+            _ => Some(self.replay_extract(member, &leaves, takeover.is_none().then_some(&*before))),
         };
         if let Some(Replayed { keyring, .. }) = &replayed {
             // Check the authors' signatures too. Receipts carry them, and a leaf's hash does not cover them.

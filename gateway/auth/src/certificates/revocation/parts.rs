@@ -346,7 +346,7 @@ fn is_true(flag: AnyRef<'_>) -> bool {
 }
 
 /// The field `[number]`.
-fn tagged<'a>(fields: &[AnyRef<'a>], number: u8) -> Option<AnyRef<'a>> {
+fn tagged<'a>(fields: &[AnyRef<'a>], number: u32) -> Option<AnyRef<'a>> {
     fields.iter().copied().find(|it| it.tag().is_context_specific() && it.tag().number().value() == number)
 }
 

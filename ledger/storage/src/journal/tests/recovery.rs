@@ -371,7 +371,7 @@ fn a_scan_of_headers_reads_payloads_on_demand() {
         let expected = &payloads[index];
         assert_eq!((visited.position, visited.length as usize), (positions[index], expected.len()));
         assert_eq!(visited.prefix(100)?, expected.slice(..expected.len().min(100)));
-        assert_eq!(visited.payload().ok().as_ref(), Some(expected).filter(|_| index > 0));
+        assert_eq!(visited.payload().ok().as_ref(), (index > 0).then_some(expected));
         assert_eq!(visited.prefix(usize::MAX)?.len(), expected.len());
         index += 1;
         Ok(())
