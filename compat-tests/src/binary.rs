@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
 use serde_json::Value;
+pub use waybill_test_servers::target_directory;
 
 /// The binary `waybill`: what `WAYBILL_BIN` names, or built by cargo, once per process, in this process's own profile.
 ///
@@ -26,14 +27,6 @@ pub fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(waybill());
     command.args(arguments);
     command
-}
-
-/// The workspace's target directory, for what the tests install themselves.
-pub fn target_directory() -> PathBuf {
-    let this = env::current_exe().expect("a running test");
-    let profile =
-        this.ancestors().find(|folder| folder.join("deps").is_dir()).expect("a test in target/<profile>/deps");
-    profile.parent().expect("target").to_path_buf()
 }
 
 /// Removes the variables that cargo sets for a test's own package. The build script of `ring` depends on them, so they

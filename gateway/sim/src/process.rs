@@ -55,9 +55,9 @@ pub fn scenario(story: impl FnOnce(&mut Sim) + Send + 'static) {
 /// Saves the trace of a failed run beside the stories' logs. Returns the line that tells people and CI where it is.
 pub fn keep_trace(name: &str, trace: &str) -> String {
     let program = env::current_exe().expect("the path of this program");
-    // Programs are in `target/PROFILE`, and tests in its `deps`.
-    let mut dirs = program.ancestors().skip(1).filter(|dir| !dir.ends_with("deps"));
-    let dir = dirs.nth(1).expect("a program below target").join("logs/sim");
+    // Cargo keeps its lock in `target/PROFILE`. A program that was copied elsewhere saves its traces beside itself.
+    let profile = program.ancestors().find(|dir| dir.join(".cargo-lock").exists());
+    let dir = profile.unwrap_or(&program).with_file_name("logs/sim");
     let file = dir.join(format!("{name}.log"));
     fs::create_dir_all(dir).and_then(|()| fs::write(&file, trace)).expect("the trace can be saved");
     format!("--- whole log: {}", file.display())

@@ -88,9 +88,7 @@ impl Drop for Azurite {
 /// Installs what `connector/tests/azurite` pins, once, and returns its location. Several test processes may race here.
 fn installed() -> PathBuf {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/azurite");
-    let program = std::env::current_exe().unwrap();
-    // The program is `target/debug/deps/NAME`.
-    let place = program.ancestors().nth(3).unwrap().join("azurite");
+    let place = waybill_test_servers::target_directory().join("azurite");
     fs::create_dir_all(&place).unwrap();
     let lock = File::create(place.join("lock")).unwrap();
     lock.lock().unwrap();
