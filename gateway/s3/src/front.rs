@@ -199,8 +199,9 @@ mod tests {
         let mut body = kept_alive(finished.map(|error| failed(error.unwrap())).boxed()).into_body();
         assert_eq!(body.next().await.unwrap().unwrap(), DECLARATION);
         assert_eq!(body.next().await.unwrap().unwrap(), " ");
-        finish.send(s3_error!(InvalidPart)).unwrap();
-        assert_eq!(body.next().await.unwrap().unwrap(), "<Error><Code>InvalidPart</Code></Error>");
+        finish.send(s3_error!(InvalidPart, "no part 2")).unwrap();
+        let outcome = "<Error><Code>InvalidPart</Code><Message>no part 2</Message></Error>";
+        assert_eq!(body.next().await.unwrap().unwrap(), outcome);
         assert!(body.next().await.is_none());
     }
 }
