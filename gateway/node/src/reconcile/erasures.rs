@@ -348,6 +348,11 @@ impl Work<'_> {
         erasure: &Erasure,
         pending: &mut GatheredPayloads,
     ) -> Result<Stage, StepError> {
+        // The global ledger may be ahead of a replica that is catching up. Without the batches, the erasure would seem
+        // to name records that its sender has not sent.
+        if (reader.executed_height() + 1..=self.node.global().whole_height(self.ledger)).contains(&erasure.height) {
+            return Ok(Stage::Seen);
+        }
         let log_start = reader.log_start_offset();
         let mut is_ours = false;
         // Blocks before the log start may be cut off.
