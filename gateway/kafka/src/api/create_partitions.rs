@@ -8,6 +8,7 @@ use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use std::time::Duration;
+use tokio::time::Instant;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::topics;
@@ -40,6 +41,10 @@ pub async fn handle(session: &Session, topics: &Topics, request: CreatePartition
     CreatePartitionsResponse::default().with_results(results.await)
 }
 
+/// Brings a topic to the wanted number of partitions.
+///
+/// The ledger's entry repeats the present partitions, so it is refused if this node has missed a change of them. The
+/// entry is then planned again, because clients take that refusal to mean that the topic has enough partitions.
 pub(super) async fn add_partitions(
     session: &Session,
     topics: &Topics,
@@ -47,17 +52,29 @@ pub(super) async fn add_partitions(
     validate_only: bool,
     timeout: Duration,
 ) -> Result<(), Failure> {
+    let deadline = Instant::now() + timeout;
     let topic = session.topic(&wanted.name, AclOperation::Alter)?;
-    let topic = if validate_only { topic } else { topics.created(session, topic, AclOperation::Alter).await? };
-    let first = topic.topic.partitions.len();
-    let assigned = wanted.assignments.as_ref().map(|assignments| {
-        let replicas = assignments.iter().map(|assignment| assignment.broker_ids.iter().map(|id| id.0).collect());
-        placement::assigned(&topics.ledgers, first, (first as i32..).zip(replicas))
-    });
-    let planned = topics.plan_partitions(&topic, wanted.count, assigned.transpose()?)?;
-    if validate_only {
-        return Ok(());
+    let mut topic = if validate_only { topic } else { topics.created(session, topic, AclOperation::Alter).await? };
+    loop {
+        let first = topic.topic.partitions.len();
+        let assigned = wanted.assignments.as_ref().map(|assignments| {
+            let replicas = assignments.iter().map(|assignment| assignment.broker_ids.iter().map(|id| id.0).collect());
+            placement::assigned(&topics.ledgers, first, (first as i32..).zip(replicas))
+        });
+        let planned = topics.plan_partitions(&topic, wanted.count, assigned.transpose()?)?;
+        if validate_only {
+            return Ok(());
+        }
+        let change = Change::new("topic", "add-partitions", &topic.name).with("partitions", wanted.count);
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        let added = session.begin(change).end(topics.add_partitions(planned, time_left).await);
+        if !matches!(added, Err(Failure { refusal: Refusal::InvalidPartitions, .. })) {
+            return added;
+        }
+        let present = session.topic(&wanted.name, AclOperation::Alter)?;
+        if present.topic.partitions == topic.topic.partitions {
+            return added;
+        }
+        topic = present;
     }
-    let change = Change::new("topic", "add-partitions", &topic.name).with("partitions", wanted.count);
-    session.begin(change).end(topics.add_partitions(planned, timeout).await)
 }

@@ -45,8 +45,22 @@ pub fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> BoxF
             return Ok(Outcome::Recorded);
         }
         hurrying::before_change(&ledgers.consensus, &change).await;
-        apart::explain(route(ledgers, change, deadline).await?)
+        let mut outcome = route(ledgers, change.clone(), deadline).await?;
+        if topic_of(&change).is_some_and(|id| may_stem_from_a_takeover(&ledgers.system(), id, outcome)) {
+            outcome = route(ledgers, change, deadline).await?;
+        }
+        apart::explain(outcome)
     })
+}
+
+/// Whether a rejection may mean only that a partner's takeover has lost the topic while the change waited for a quorum.
+/// The topic may have been published again since.
+fn may_stem_from_a_takeover(system: &SystemState, id: TopicId, outcome: Outcome) -> bool {
+    match outcome {
+        Outcome::Rejected(Rejection::UnknownTopic) => system.topic(id).is_some(),
+        Outcome::Rejected(_) => system.lost_topics().any(|topic| topic.id == id),
+        _ => false,
+    }
 }
 
 async fn route(ledgers: &Ledgers, mut change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {

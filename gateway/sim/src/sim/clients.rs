@@ -62,6 +62,20 @@ impl Sim {
         self.run(async move { client.grow_topic(topic, partitions).await }).expect("further partitions");
     }
 
+    /// Like [`Sim::grow_topic`], but does not wait for the answer.
+    pub fn begin_growing_topic(&mut self, owner: &str, topic: &'static str, partitions: i32) {
+        self.note(format_args!("{owner} is asked to give {topic} {partitions} partitions"));
+        let mut client = self.client(owner);
+        self.clients.spawn(async move { client.grow_topic(topic, partitions).await });
+    }
+
+    /// Asks for the deletion of a topic, and does not wait for the answer.
+    pub fn begin_deleting_topic(&mut self, owner: &str, topic: &'static str) {
+        self.note(format_args!("{owner} is asked to delete {topic}"));
+        let mut client = self.client(owner);
+        self.clients.spawn(async move { client.delete_topic(topic).await });
+    }
+
     /// Moves the log start of partition 0.
     #[track_caller]
     pub fn delete_records(&mut self, owner: &str, topic: &'static str, before: i64) {

@@ -23,6 +23,27 @@ fn a_hidden_supplier_keeps_all_that_it_has_decided_since_the_buyers_backup() {
     });
 }
 
+/// The deletion waits for a quorum, and then reaches a system ledger that has never heard of the topic.
+#[test]
+fn a_deletion_that_waits_while_the_supplier_follows_the_takeover_is_carried_out() {
+    scenario(|sim| {
+        hub(sim, true);
+        sim.back_up("acme");
+        sim.share("globex", "late", &[], &["acme"]);
+        sim.send("globex", "late", "a=first");
+        sim.reads("acme", "globex.late", "0:a=first");
+        restore_buyer(sim);
+        sim.says("globex", "recover", "published again");
+        sim.begin_deleting_topic("globex", "late");
+        sim.sleep(Duration::from_secs(3));
+        follow(sim, "globex");
+        sim.eventually("the topic is deleted", |sim| {
+            let topics = sim.topics("globex").join(" ");
+            holds(!topics.contains("late"), topics)
+        });
+    });
+}
+
 #[test]
 #[ignore = "slow: takes several processor seconds"]
 fn so_does_a_supplier_that_was_off_whether_members_are_hidden_or_not() {

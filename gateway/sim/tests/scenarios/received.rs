@@ -1,6 +1,6 @@
 //! Tests that received batches are on the organisation's other nodes and in its backups, and outlive their sender.
 
-use crate::common::{BY_OWNER, COMPACTED_AT_ONCE, LAZY, SEALED};
+use crate::common::{BY_NETWORK, BY_OWNER, COMPACTED_AT_ONCE, LAZY, SEALED};
 use crate::common::{assert_has, assert_lacks, forgets, holds, is_healthy, trade};
 use std::time::Duration;
 use waybill_sim::{Joining, Sim, scenario};
@@ -435,24 +435,31 @@ fn siblings_copy_without_a_grant() {
 fn a_batch_whose_key_never_came_is_lost_only_once_no_sibling_has_its_payload() {
     scenario(|sim| {
         sim.make_corruptible(&["globex"]);
-        sim.two_companies();
+        sim.core_of_four();
         sim.misbehave("globex", "withhold-keys");
-        sim.share("globex", "invoices", &[ON_RECEIPT], &["acme"]);
+        // A former reader reports losses only while it follows the ledger, which its first node does as a replica.
+        sim.share("globex", "invoices", &[ON_RECEIPT, BY_NETWORK], &["acme"]);
         sim.send("globex", "invoices", "a=amount-due");
         sim.has_signed("globex", "invoices", 0, "received acme");
         sim.revoke("globex", "acme", "invoices");
         sim.grow_to_three("acme");
         sim.sleep(A_WHILE);
-        assert_lacks(&format!("{:?}", sim.alerts("acme")), &["lost-payload"]);
-        assert_has(&sim.waybill("acme-2", "payload lost"), &["nothing is lost"]);
         assert_eq!(sim.metric("acme-2", "waybill_connector_copied_payloads_total"), 1.0);
+
+        sim.stop("acme");
+        sim.delete("acme", "data/inbox");
+        sim.start(&["acme"]);
+        sim.sleep(A_WHILE);
+        assert_lacks(&format!("{:?}", sim.alerts("acme")), &["lost-payload"]);
+        assert_has(&sim.waybill("acme", "payload lost"), &["nothing is lost"]);
+        assert_eq!(sim.metric("acme", "waybill_connector_copied_payloads_total"), 1.0);
 
         for name in ["acme", "acme-2", "acme-3"] {
             sim.stop(name);
             sim.delete(name, "data/inbox");
         }
         sim.start(&["acme", "acme-2", "acme-3"]);
-        sim.says("acme-2", "payload lost", "received, and lost");
+        sim.says("acme", "payload lost", "received, and lost");
     });
 }
 

@@ -1,8 +1,10 @@
 //! Tests organisations with more than one node.
 
 use crate::common::trade;
-use crate::common::{BY_NETWORK, assert_lacks, holds, refused};
+use crate::common::{BY_NETWORK, BY_OWNER, assert_lacks, holds, refused};
 use kafka_protocol::ResponseError::{NotLeaderOrFollower, OffsetOutOfRange};
+use kafka_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
+use kafka_protocol::messages::{BrokerId, CreatePartitionsRequest, MetadataRequest, TopicName};
 use std::time::Duration;
 use waybill_sim::scenario;
 
@@ -41,6 +43,35 @@ fn older_topics_grow_to_three_replicas_and_survive_the_loss_of_the_first_node() 
             sim.send("acme-2", topic, "b=2");
             sim.reads("acme-3", topic, "0:a=first 1:b=2");
         }
+    });
+}
+
+/// Tools take `INVALID_PARTITIONS` to mean that the topic already has enough, so they would not ask again.
+#[test]
+fn a_node_that_has_missed_added_partitions_still_adds_further_ones() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.grow_to_three("acme");
+        sim.share("acme", "orders", &[BY_OWNER], &["globex"]);
+        sim.send("acme-3", "orders", "a=1");
+        sim.cut_off(&["acme-3"]);
+        sim.sleep(Duration::from_secs(10));
+        // acme-3 would place this partition differently.
+        let on_acme = CreatePartitionsAssignment::default().with_broker_ids(vec![BrokerId(1)]);
+        let second = CreatePartitionsTopic::default().with_name(TopicName("orders".into())).with_count(2);
+        let request =
+            CreatePartitionsRequest::default().with_topics(vec![second.with_assignments(Some(vec![on_acme]))]);
+        sim.eventually("the second partition is added", |sim| {
+            let answer = sim.ask("acme", 2, request.clone().with_timeout_ms(10_000)).results.remove(0);
+            holds(answer.error_code == 0, format!("{answer:?}"))
+        });
+        sim.begin_growing_topic("acme-3", "orders", 3);
+        sim.sleep(Duration::from_secs(2));
+        sim.heal();
+        sim.eventually("the topic has three partitions", |sim| {
+            let topics = sim.ask("acme", 9, MetadataRequest::default().with_topics(None)).topics;
+            holds(topics.iter().any(|topic| topic.partitions.len() == 3), "it has fewer")
+        });
     });
 }
 
