@@ -89,7 +89,14 @@ impl Installed {
 }
 
 /// Options with which a short Java program starts quickly.
-pub const JAVA_OPTIONS: [&str; 4] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-Xmx768m"];
+pub const JAVA_OPTIONS: [&str; 5] = [
+    "-XX:TieredStopAtLevel=1",
+    "-XX:+UseSerialGC",
+    "-Xshare:auto",
+    "-Xmx768m",
+    // Kafka's codecs load native libraries, of which Java would warn.
+    "--enable-native-access=ALL-UNNAMED",
+];
 
 /// The directory for everything that the compatibility tests install, build, cache and report.
 pub fn compat_directory() -> PathBuf {

@@ -19,7 +19,14 @@ use crate::suites::sources;
 
 /// `--disable-sasl` drops only Kerberos: PLAIN and SCRAM stay. The tests mostly wait, so optimising takes longer than
 /// it saves.
-const OPTIONS: [&str; 4] = ["--enable-curl", "--disable-sasl", "--disable-optimization", "--disable-debug-symbols"];
+const OPTIONS: [&str; 5] = [
+    "--enable-curl",
+    "--disable-sasl",
+    "--disable-optimization",
+    "--disable-debug-symbols",
+    // GCC rejects a template in Debian's RapidJSON, although nothing instantiates it.
+    "--CXXFLAGS=-Wno-template-body",
+];
 
 /// Without these libraries, tests would be skipped.
 const NEEDED: [(&str, &str); 4] = [
