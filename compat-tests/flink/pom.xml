@@ -11,7 +11,8 @@
 
   <properties>
     <flink.version>2.2.1</flink.version>
-    <maven.compiler.release>25</maven.compiler.release>
+    <!-- Flink 2.2 reads the bytecode of jobs, and is made for Java 17. -->
+    <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
 
