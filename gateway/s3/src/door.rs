@@ -184,8 +184,8 @@ fn unusable(error: KeyError) -> S3Error {
     }
 }
 
-/// Applies the checks on a signature that S3 makes, whatever `s3s` lets pass. Otherwise, by adding an unsigned header, the
-/// holder of a URL for one upload could copy any of its user's files.
+/// Applies the checks on a signature that S3 makes, whatever `s3s` lets pass. Otherwise, by adding an unsigned header,
+/// the holder of a URL for one upload could copy any of its user's files.
 fn check_signed(visit: &UnadmittedRequest, headers: &HeaderMap) -> S3Result {
     let authorization = text(headers, "authorization");
     // In this header, `s3s` would accept a version 2 signature whatever its date. Version 2 stays allowed in URLs,
