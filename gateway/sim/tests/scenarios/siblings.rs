@@ -1,7 +1,7 @@
 //! Tests organisations with more than one node.
 
 use crate::common::trade;
-use crate::common::{BY_NETWORK, BY_OWNER, assert_lacks, holds, refused};
+use crate::common::{BY_NETWORK, BY_OWNER, LAZY, assert_lacks, holds, refused};
 use kafka_protocol::ResponseError::{NotLeaderOrFollower, OffsetOutOfRange};
 use kafka_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
 use kafka_protocol::messages::{BrokerId, CreatePartitionsRequest, MetadataRequest, TopicName};
@@ -72,6 +72,23 @@ fn a_node_that_has_missed_added_partitions_still_adds_further_ones() {
             let topics = sim.ask("acme", 9, MetadataRequest::default().with_topics(None)).topics;
             holds(topics.iter().any(|topic| topic.partitions.len() == 3), "it has fewer")
         });
+    });
+}
+
+/// After a start, a replica of three does not vote for twenty seconds unless both of its peers answer.
+#[test]
+fn an_owner_is_not_blamed_while_a_restarted_node_waits_for_an_absent_one() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.grow_to_three("acme");
+        sim.share("acme", "orders", &[BY_OWNER, LAZY], &["globex"]);
+        sim.send("acme", "orders", "a=1");
+        sim.sleep(Duration::from_secs(5));
+        ["acme-3", "acme-2"].iter().for_each(|name| sim.stop(name));
+        sim.reads("globex", "acme.orders", "0:a=1");
+        sim.spawn("acme-2");
+        sim.has_signed("globex", "acme.orders", 0, "received globex");
+        assert_lacks(&format!("{:?}", sim.alerts("globex")), &["unordered"]);
     });
 }
 

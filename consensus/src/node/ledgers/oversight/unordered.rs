@@ -12,8 +12,19 @@ use waybill_types::{LedgerId, OrgId};
 /// nobody.
 const ROUNDS_MAX: u32 = 20;
 
-/// Our oldest pending envelope on a ledger, and for how many rounds it has been the oldest.
-type UnsequencedEnvelope = ((u64, u64), u32);
+/// The same if one of the owner's replicas has been away meanwhile. Another that has just started then does not vote
+/// for [`waybill_pbft::Timing::recall_wait_ms`].
+const ROUNDS_MAX_WITH_ABSENCE: u32 = 2 * ROUNDS_MAX;
+
+/// Our oldest pending envelope on a ledger.
+#[derive(Clone, Copy)]
+struct UnsequencedEnvelope {
+    id: (u64, u64),
+    /// For how many rounds it has been the oldest.
+    rounds: u32,
+    /// The number of rounds at which the alert is first raised.
+    rounds_max: u32,
+}
 
 pub(super) async fn run(context: Context) {
     // A ledger's value is `None` while the organisation that sequences it is away.
@@ -38,10 +49,14 @@ pub(super) async fn run(context: Context) {
                 waiting.insert(replica.ledger, None);
                 continue;
             }
-            let waited = before.get(&replica.ledger).copied().flatten().filter(|(envelope, _)| *envelope == oldest);
-            let rounds = waited.map_or(0, |(_, rounds)| rounds + u32::from(is_level));
-            waiting.insert(replica.ledger, Some((oldest, rounds)));
-            if is_level && rounds > 0 && rounds.is_multiple_of(ROUNDS_MAX) {
+            let waited = before.get(&replica.ledger).copied().flatten().filter(|envelope| envelope.id == oldest);
+            let rounds = waited.map_or(0, |envelope| envelope.rounds + u32::from(is_level));
+            let mut rounds_max = waited.map_or(ROUNDS_MAX, |envelope| envelope.rounds_max);
+            if there < orderers.size() {
+                rounds_max = ROUNDS_MAX_WITH_ABSENCE;
+            }
+            waiting.insert(replica.ledger, Some(UnsequencedEnvelope { id: oldest, rounds, rounds_max }));
+            if is_level && rounds >= rounds_max && rounds.is_multiple_of(ROUNDS_MAX) {
                 let is_admitted = replica.reader.submitters().present().contains_key(&context.network.me());
                 let finding = finding(&context, owner, is_admitted).on(replica.ledger);
                 context.findings.raise(finding.with("waiting for", format_args!("{} s", (ROUND * rounds).as_secs())));
