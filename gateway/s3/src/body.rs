@@ -23,9 +23,9 @@ use waybill_broker::files::Writer;
 pub const HELD_BYTES_MAX: usize = 4 << 20;
 /// A piece of a body counts as at least this many bytes, to cover its entry in a list.
 const PIECE_BYTES_MIN: usize = 128;
-/// The limit on XML tags, which allows ten elements for each of 10,000 parts. An empty element takes over 20 times its
-/// size once it is parsed.
-const TAGS_MAX: usize = 200_000;
+/// The limit on XML tags. The longest valid request lists 10,000 parts, with four elements each: the part, its number,
+/// its ETag and its checksum. An empty element takes about 40 times its size once it is parsed.
+const TAGS_MAX: usize = 100_000;
 /// A piece smaller than this is copied, so that it does not keep one of the connection's buffers alive.
 const SHARED_BYTES_MIN: usize = 16 << 10;
 const DECODED_LENGTH: &str = "x-amz-decoded-content-length";
