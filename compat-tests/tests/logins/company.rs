@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DistinguishedName, DnType,
-    IsCa, KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd,
+    IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, date_time_ymd,
 };
 use serde_json::{Value, json};
 use waybill_compat_tests::client::{Installed, Toolchain};
@@ -35,6 +35,7 @@ impl Company {
     pub fn among(organisations: Organisations) -> Self {
         let mut parameters = subject("Authority", 1);
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let authority = CertifiedIssuer::self_signed(parameters, KeyPair::generate().unwrap()).unwrap();
         let company = Company { organisations, authority, ports: Default::default() };
         company.write("ca.pem", &company.authority.pem());
@@ -96,7 +97,9 @@ impl Company {
     }
 
     /// Writes a new key with its certificate.
-    pub fn issue(&self, file: &str, parameters: CertificateParams) {
+    pub fn issue(&self, file: &str, mut parameters: CertificateParams) {
+        // Python's clients demand this extension.
+        parameters.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate().unwrap();
         self.write(file, &(key.serialize_pem() + &parameters.signed_by(&key, &self.authority).unwrap().pem()));
     }
