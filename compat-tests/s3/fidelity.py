@@ -190,6 +190,10 @@ class Fidelity(Case):
             marker = ElementTree.fromstring(page).findtext("{*}Contents/{*}Key")
             self.assertEqual(marker, shown)
 
+    def test_a_control_character_is_no_internal_error(self):
+        for path, code in (("/faithful?max-keys=%01", "InvalidArgument"), ("/?prefix=%01", None)):
+            self.assertEqual(ElementTree.fromstring(get(path)[1]).findtext("Code"), code)
+
     def test_a_file_of_xml_is_returned_untouched(self):
         body = b"<Error>\r\x01\xff</Error>"
         S3.put_object(**FILE, Body=body, ContentType="application/xml")

@@ -126,9 +126,10 @@ impl Front {
     ) -> Response<Body> {
         let arrived_at = Instant::now();
         let response = match request {
-            Ok(request) => {
-                self.service(&visit).call(request).await.unwrap_or_else(|_| failed(s3_error!(InternalError)))
-            }
+            // `s3s` fails only if it cannot write an error, because the message quotes a control character.
+            Ok(request) => self.service(&visit).call(request).await.unwrap_or_else(|_| {
+                failed(s3_error!(InvalidArgument, "the request has a control character: leave it out"))
+            }),
             Err(refusal) => failed(refusal),
         };
         let mut response = visit.intake.failure.lock().take().map_or(response, failed);
@@ -167,7 +168,7 @@ fn prepare(head: &mut Parts, query: &[(String, String)]) -> S3Result<Vec<HeaderN
 }
 
 fn failed(error: S3Error) -> Response<Body> {
-    error.to_http_response().unwrap_or_else(|_| {
+    xml::with_well_formed_message(error).to_http_response().unwrap_or_else(|_| {
         let mut response = Response::default();
         *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
         response

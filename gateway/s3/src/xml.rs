@@ -2,7 +2,7 @@
 
 use hyper::Response;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
-use s3s::Body;
+use s3s::{Body, S3Error};
 
 const END_OF_ERROR: &str = "</Error>";
 /// The characters that a file's name can have, and XML cannot.
@@ -11,7 +11,8 @@ const NONCHARACTERS: [char; 2] = ['\u{FFFE}', '\u{FFFF}'];
 /// Makes a response's XML well-formed, and adds the id to an error. Files are streams, and pass unchanged.
 pub fn finish(response: &mut Response<Body>, request_id: &str) {
     let Some(written) = response.body().bytes().filter(|bytes| !bytes.is_empty()) else { return };
-    let mut xml = well_formed(&String::from_utf8_lossy(&written));
+    // A parser would turn a literal carriage return into a line feed.
+    let mut xml = well_formed(&String::from_utf8_lossy(&written)).replace('\r', "&#13;");
     if xml.ends_with(END_OF_ERROR) {
         xml.insert_str(xml.len() - END_OF_ERROR.len(), &format!("<RequestId>{request_id}</RequestId>"));
     }
@@ -25,14 +26,23 @@ pub fn original_name(shown: &str) -> String {
     NONCHARACTERS.into_iter().fold(shown.to_owned(), restore)
 }
 
+/// Makes an error's message [`well_formed`].
+pub fn with_well_formed_message(mut error: S3Error) -> S3Error {
+    if let Some(message) = error.message().map(well_formed) {
+        error.set_message(message);
+    }
+    error
+}
+
 /// Replaces the characters that XML 1.0 forbids. It allows only those of its section 2.2, even as character references.
-fn well_formed(written: &str) -> String {
+///
+/// A client's text must pass through this before an operation returns it, because `s3s` refuses to write a response
+/// that has a control character.
+pub fn well_formed(written: &str) -> String {
     let mut xml = String::with_capacity(written.len());
     for character in written.chars() {
         match character {
-            // A parser would turn a literal carriage return into a line feed.
-            '\r' => xml.push_str("&#13;"),
-            '\t' | '\n' | ' '..='\u{FFFD}' | '\u{10000}'.. => xml.push(character),
+            '\t' | '\n' | '\r' | ' '..='\u{FFFD}' | '\u{10000}'.. => xml.push(character),
             _ => xml.push_str(&substitute(character)),
         }
     }

@@ -4,6 +4,7 @@ use super::listing::owner;
 use crate::call::Call;
 use crate::error::refused;
 use crate::headers::time;
+use crate::xml;
 use s3s::dto::*;
 use s3s::{S3Request, S3Result, s3_error};
 use std::collections::BTreeMap;
@@ -35,7 +36,7 @@ pub async fn list(call: &Call, request: S3Request<ListBucketsInput>) -> S3Result
         buckets: Some(buckets.collect()),
         continuation_token: topics.keys().nth(limit - 1).filter(|_| topics.len() > limit).cloned(),
         owner: owner(&call.broker().ledgers.org),
-        prefix,
+        prefix: prefix.as_deref().map(xml::well_formed),
     })
 }
 

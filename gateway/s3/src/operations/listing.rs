@@ -103,7 +103,7 @@ pub async fn uploads(
         prefix: names.show(prefix),
         delimiter: input.delimiter.as_deref().and_then(|it| names.show(it)),
         key_marker: names.show(after),
-        upload_id_marker: after_id,
+        upload_id_marker: after_id.as_deref().map(xml::well_formed),
         max_uploads: Some(limit as i32),
         is_truncated: Some(last.is_some()),
         next_key_marker: last.as_ref().and_then(|(name, ..)| names.show(name)),
@@ -182,7 +182,7 @@ impl Names {
     }
 
     fn show(&self, name: &str) -> Option<String> {
-        Some(if self.is_escaped { utf8_percent_encode(name, ESCAPED).to_string() } else { name.to_owned() })
+        Some(if self.is_escaped { utf8_percent_encode(name, ESCAPED).to_string() } else { xml::well_formed(name) })
     }
 
     /// The name behind a marker, which the client has from an earlier page.

@@ -12,6 +12,7 @@ mod write;
 pub use route::Writes;
 
 use crate::call::{Answer, Call, attached};
+use crate::xml::with_well_formed_message;
 use hyper::HeaderMap;
 use s3s::{S3, S3Request, S3Response, dto};
 
@@ -46,7 +47,7 @@ macro_rules! operations {
                 fn handle(request: S3Request<dto::$input>) -> Answer<'static, S3Response<dto::$output>> {
                     Box::pin(async {
                         let call = attached::<Call>(&request.extensions)?;
-                        $handler(&call, request).await.map(Outcome::into_response)
+                        $handler(&call, request).await.map(Outcome::into_response).map_err(with_well_formed_message)
                     })
                 }
                 handle(request)

@@ -5,6 +5,7 @@ use crate::checksum::{self, Hashes, TYPE};
 use crate::door::check_version;
 use crate::error::refused;
 use crate::headers::{self, condition, matching};
+use crate::xml::well_formed;
 use futures_util::{StreamExt, stream};
 use s3s::dto::*;
 use s3s::{Body, S3Request, S3Response, S3Result, s3_error};
@@ -56,12 +57,13 @@ pub async fn delete_many(call: &Call, request: S3Request<DeleteObjectsInput>) ->
     let mut deleted = Vec::new();
     let mut errors = Vec::new();
     while let Some((outcome, key)) = outcomes.next().await {
+        let key = well_formed(&key);
         match outcome {
             Ok(()) if quiet == Some(true) => {}
             Ok(()) => deleted.push(DeletedObject { key: Some(key), ..Default::default() }),
             Err(error) => {
                 let code = Some(error.code().as_str().to_owned());
-                let message = error.message().map(str::to_owned);
+                let message = error.message().map(well_formed);
                 errors.push(Error { key: Some(key), code, message, version_id: None });
             }
         }
