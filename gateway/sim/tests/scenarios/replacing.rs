@@ -146,9 +146,12 @@ fn a_node_with_the_only_copy_of_a_batch_is_replaced_only_after_it_has_handed_tha
         let said = sim.join_further_while("acme-4", &code, |sim| {
             sim.sleep(A_WHILE);
             sim.start(&["acme-3"]);
-            for approver in ["globex", "notary"] {
-                sim.says(approver, "approve acme", "Approved");
-            }
+            // If acme has the batch before it counts acme-3 as running, it replaces that node in one step, which needs
+            // no partner's approval.
+            sim.eventually("acme-4 is admitted", |sim| {
+                ["globex", "notary"].iter().for_each(|approver| _ = sim.try_waybill(approver, "approve acme"));
+                holds(sim.log("globex").contains("address=acme-4:9094"), "globex does not call it")
+            });
         });
         assert_has(&said, &["is down, and may have the only copy of 1 batch. Start it"]);
         sim.start(&["acme-4"]);
