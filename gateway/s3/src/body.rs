@@ -17,15 +17,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::time::timeout;
-use waybill_broker::files::Writer;
+use waybill_broker::files::{PARTS_MAX, Writer};
 
 /// The most bytes that `s3s` may buffer: a signed chunk, or XML such as a list of 10,000 parts.
 pub const HELD_BYTES_MAX: usize = 4 << 20;
 /// A piece of a body counts as at least this many bytes, to cover its entry in a list.
 const PIECE_BYTES_MIN: usize = 128;
-/// The limit on XML tags. The longest valid request lists 10,000 parts, with four elements each: the part, its number,
-/// its ETag and its checksum. An empty element takes about 40 times its size once it is parsed.
-const TAGS_MAX: usize = 100_000;
+/// The limit on XML tags, which allows ten elements for each of 10,000 parts. An empty element takes over 20 times its
+/// size once it is parsed.
+const TAGS_MAX: usize = 200_000;
+/// The limit on the elements `Part` and `PartNumber` together. A parsed part takes about 300 bytes even if it is empty,
+/// which is far more than other elements take.
+const PART_ELEMENTS_MAX: usize = 2 * PARTS_MAX as usize;
 /// A piece smaller than this is copied, so that it does not keep one of the connection's buffers alive.
 const SHARED_BYTES_MIN: usize = 16 << 10;
 const DECODED_LENGTH: &str = "x-amz-decoded-content-length";
@@ -39,6 +42,7 @@ pub struct Intake {
     /// Whether the body is a file's content, which goes to a writer. Any other body is XML.
     is_file: AtomicBool,
     tags: AtomicUsize,
+    part_elements: AtomicUsize,
     /// Why reading has stopped, which `s3s` does not pass on.
     pub failure: Mutex<Option<S3Error>>,
     /// A file's body that is kept from `s3s`, which would demand a `Content-Length` and hold whole chunks in memory.
@@ -122,6 +126,10 @@ impl Intake {
             piece.iter().filter(|byte| **byte == b'<').count() + piece.windows(2).filter(|it| it == b"/>").count();
         if self.tags.fetch_add(tags, Ordering::Relaxed) + tags > TAGS_MAX {
             return Err(s3_error!(MaxMessageLengthExceeded, "XML can have at most {} elements", TAGS_MAX / 2));
+        }
+        let part_elements = piece.windows(5).filter(|it| it == b"<Part").count();
+        if self.part_elements.fetch_add(part_elements, Ordering::Relaxed) + part_elements > PART_ELEMENTS_MAX {
+            return Err(s3_error!(MaxMessageLengthExceeded, "a file can have at most {PARTS_MAX} parts"));
         }
         Ok(())
     }

@@ -58,10 +58,11 @@ fn of_s3() -> Vec<Case> {
         Case::new("a file byte by byte", "PUT /files/b", filled("a", 50_000), "200 OK").byte_by_byte(),
         Case::new("the most parts", complete, parts(&most_parts, most_parts.len()), "NoSuchUpload"),
         Case::new("too many empty parts", complete, parts("<Part/>", BODY_BYTES), "MaxMessageLengthExceeded"),
-        Case::new("empty parts", complete, parts("<Part/>", 349_000), "InvalidPartOrder"),
+        Case::new("more parts than a file has", complete, parts("<Part/>", 699_000), "MaxMessageLengthExceeded"),
+        Case::new("empty parts", complete, parts("<Part/>", 139_000), "InvalidPartOrder"),
         Case::new("XML byte by byte", complete, parts(" ", 1_000_000), "MaxMessageLengthExceeded").byte_by_byte(),
         Case::new("too many empty keys", "POST /files?delete", keys(BODY_BYTES), "MaxMessageLengthExceeded"),
-        Case::new("empty keys", "POST /files?delete", keys(550_000), "MalformedXML"),
+        Case::new("empty keys", "POST /files?delete", keys(1_100_000), "MalformedXML"),
         Case::new("XML that is not served", "PUT /files?lifecycle", rules, "NotImplemented"),
         Case::new("S3's parameters", &format!("GET /files?{}", fields()), "", "at most 256").at_once(32),
     ]

@@ -12,8 +12,8 @@ use waybill_types::{LedgerId, OrgId};
 /// nobody.
 const ROUNDS_MAX: u32 = 20;
 
-/// The same if one of the owner's replicas has been away meanwhile. Another that has just started then does not vote
-/// for [`waybill_pbft::Timing::recall_wait_ms`].
+/// An envelope may wait longer if one of the owner's replicas has been away meanwhile. Another that has just started
+/// then does not vote for [`waybill_pbft::Timing::recall_wait_ms`].
 const ROUNDS_MAX_WITH_ABSENCE: u32 = 2 * ROUNDS_MAX;
 
 /// Our oldest pending envelope on a ledger.
