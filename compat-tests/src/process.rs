@@ -43,8 +43,17 @@ fn open_files(pid: u32) -> Vec<PathBuf> {
 
 /// How many bytes a process has caused to be written to disks.
 pub fn written_bytes(pid: u32) -> u64 {
+    io_count(pid, "write_bytes: ")
+}
+
+/// How many bytes a process has passed to `write` and its relatives, for files on any file system and for sockets.
+pub fn bytes_passed_to_write(pid: u32) -> u64 {
+    io_count(pid, "wchar: ")
+}
+
+fn io_count(pid: u32, label: &str) -> u64 {
     let io = fs::read_to_string(format!("/proc/{pid}/io")).expect("a running process");
-    io.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok()).expect("proc(5)")
+    io.lines().find_map(|line| line.strip_prefix(label)?.parse().ok()).expect("proc(5)")
 }
 
 /// Resident memory of a process, in bytes.

@@ -198,6 +198,12 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
         self.remove(commitments)
     }
 
+    /// Whether a destruction costs about as much for one payload as for all that have been removed, and takes their
+    /// bytes along. Callers should then remove all that they can before they destroy anything.
+    fn destroys_in_bulk(&self) -> bool {
+        false
+    }
+
     /// Returns this store as one that can adopt other nodes' payloads, if it is in a bucket or a database.
     fn adopter(&self) -> Option<&dyn Adopter> {
         None

@@ -3,6 +3,7 @@
 mod adoption;
 mod backups;
 mod corruption;
+mod deletion_cost;
 mod earlier_versions;
 mod events;
 mod examples;

@@ -217,7 +217,13 @@ impl Index {
 
     /// Records a payload that has become durable. Called in journal order, so it must be fast.
     pub fn insert(&self, key: Key, place: Place, labelled: Option<Labelled>) {
+        self.insert_instead_of(None, key, place, labelled);
+    }
+
+    /// Like `insert`, for a payload that may be a copy of the record at `original`, which then no longer counts.
+    pub fn insert_instead_of(&self, original: Option<Place>, key: Key, place: Place, labelled: Option<Labelled>) {
         let mut state = self.state.lock();
+        original.into_iter().for_each(|original| state.discount(original));
         let usage = state.touch(Mark { position: place.position, stream: key.stream() }, &self.filled);
         usage.payloads += 1;
         usage.used_bytes += u64::from(place.length);
@@ -233,13 +239,7 @@ impl Index {
     pub fn remove(&self, removed: &[Indexed], said: Mark, length: u32) {
         let mut state = self.state.lock();
         state.touch(said, &self.filled).bytes += u64::from(length);
-        for Indexed { place, .. } in removed {
-            if let Some(usage) = state.segments.get_mut(&place.position.segment) {
-                usage.payloads = usage.payloads.saturating_sub(1);
-                usage.used_bytes = usage.used_bytes.saturating_sub(u64::from(place.length));
-                state.changed.insert(place.position.segment);
-            }
-        }
+        removed.iter().for_each(|it| state.discount(it.place));
         let rows = removed.iter().flat_map(|Indexed { key, place, labelled }| {
             let rows = [(key.to_bytes().to_vec(), None), (remains_key(*key, place.position.segment), Some(Vec::new()))];
             rows.into_iter().chain(labelled.map(|labelled| (labelled_key(labelled), None)))
@@ -254,7 +254,7 @@ impl Index {
         rows.map(|row| Ok(trailing_number(&row?.0).unwrap_or(0))).collect()
     }
 
-    /// Records that a segment is gone, and with it its copies of these payloads.
+    /// Records that a segment's copies of these payloads are gone.
     pub fn forget_remains(&self, segment: u64, keys: impl Iterator<Item = Key>) {
         self.rows.table().write(keys.map(|key| (remains_key(key, segment), None)));
     }
@@ -370,8 +370,8 @@ impl Index {
         full.min_by_key(|(_, usage)| usage.used_bytes).map(|(number, _)| *number)
     }
 
-    /// Marks segments whose bytes must be destroyed, so that they are reclaimed however much live data they hold. The
-    /// marks are durable when this returns.
+    /// Marks segments with bytes that must be destroyed, so that a crash cannot make us forget them. The marks are
+    /// durable when this returns.
     pub fn condemn(&self, segments: BTreeSet<u64>) -> Result<(), TableError> {
         if segments.is_empty() {
             return Ok(());
@@ -386,7 +386,7 @@ impl Index {
         self.state.lock().condemned.clone()
     }
 
-    /// Clears the condemned mark of segments of which nothing is left.
+    /// Clears the condemned mark of segments in which nothing is left to destroy.
     pub fn clear_condemned(&self, segments: &BTreeSet<u64>) {
         self.rows.table().write(segments.iter().map(|number| (condemned_key(*number), None)));
         self.state.lock().condemned.retain(|number| !segments.contains(number));
@@ -456,6 +456,11 @@ impl Index {
     pub fn set_compared(&self) -> Result<(), TableError> {
         self.rows.table().write([(COMPARED.to_vec(), Some(Vec::new()))]);
         self.flush()
+    }
+
+    /// The bytes of a segment's payloads that were not removed.
+    pub fn live_bytes(&self, number: u64) -> u64 {
+        self.state.lock().segments.get(&number).map_or(0, |usage| usage.used_bytes)
     }
 
     /// Bytes of payloads that were not removed.
@@ -528,6 +533,15 @@ impl Index {
 }
 
 impl State {
+    /// Counts the record at this place as dead.
+    fn discount(&mut self, place: Place) {
+        if let Some(usage) = self.segments.get_mut(&place.position.segment) {
+            usage.payloads = usage.payloads.saturating_sub(1);
+            usage.used_bytes = usage.used_bytes.saturating_sub(u64::from(place.length));
+            self.changed.insert(place.position.segment);
+        }
+    }
+
     /// Makes `record` the last one and returns its segment's usage. Notifies `filled` if the previous segment is now
     /// full.
     fn touch(&mut self, record: Mark, filled: &Notify) -> &mut Usage {

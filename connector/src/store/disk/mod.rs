@@ -8,7 +8,7 @@
 //!
 //! Removals are written as records of their own, so rebuilding the index never brings a payload back. The bytes are
 //! deleted with their segment: when less than half of a segment is live, [`reclaim`] copies the live records to the end
-//! of the journal and deletes the file.
+//! of the journal and deletes the file. [`destroy`] does not wait for that, and overwrites them.
 //!
 //! A damaged payload causes an error only for its reader. The store still opens and serves the others. If whole
 //! segments are missing, the index detects the lost payloads: the store opens, logs an error that names them, and
@@ -17,6 +17,7 @@
 //! Full segments may move to [another medium](elsewhere), as they do for the [object store](super::object). The index
 //! still locates the payloads in them.
 
+mod destroy;
 pub(super) mod elsewhere;
 mod index;
 mod open;
@@ -192,7 +193,7 @@ impl DiskStore {
         let mut parts = record.parts;
         parts.push(trailer(&record.salt, &record.commitment));
         let (durable, is_durable) = oneshot::channel();
-        let appended = self.medium.append(key, labelled, parts, length, move |position| {
+        let appended = self.medium.append(key, labelled, parts, length, None, move |position| {
             drop(room);
             // The waiter may be gone. The payload is stored regardless.
             let _ = durable.send(position);
@@ -378,11 +379,11 @@ impl Store for DiskStore {
     }
 
     fn destroy(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
-        Box::pin(self.on_medium(move |medium| {
-            let destroyed = medium.destroy(&commitments, false)?;
-            medium.index.clear_condemned(&destroyed.segments);
-            Ok(destroyed.removed)
-        }))
+        Box::pin(async move {
+            let removed = self.on_medium(move |medium| medium.overwrite(&commitments)).await?;
+            self.reclaim();
+            Ok(removed)
+        })
     }
 
     fn room_for_copies(&self, stored_bytes: u64) -> u64 {
@@ -449,8 +450,12 @@ fn locate_one<T>(medium: &Medium, commitment: &Commitment, work: Work<T>) -> Res
     // If the segment is gone, look the payload up again, because reclaiming may have copied it to another segment since
     // the lookup.
     while let Some(place) = medium.place(Key::from(commitment))?.filter(|place| tried != Some(*place)) {
-        if let Some(found) = work(&medium.journal, place, commitment)? {
-            return Ok(Located::Here(found));
+        match work(&medium.journal, place, commitment) {
+            Ok(Some(found)) => return Ok(Located::Here(found)),
+            Ok(None) => {}
+            // A payload that was destroyed since the lookup is absent, and not damaged.
+            Err(StoreError::Corrupt(_)) if medium.place(Key::from(commitment))? != Some(place) => continue,
+            Err(error) => return Err(error),
         }
         if let Some(object_bytes) = medium.index.object(place.position.segment) {
             return Ok(Located::Elsewhere(place, object_bytes));

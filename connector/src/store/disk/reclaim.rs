@@ -3,7 +3,6 @@
 //! ```text
 //! remove  -> a removal record, synced -> dropped from the index
 //!         -> mostly dead segments: live records are copied to the end, and the file or object is deleted
-//! destroy -> the same, immediately, for every segment that holds one of the payloads, however much of it is live
 //! ```
 
 use super::elsewhere::Elsewhere;
@@ -37,17 +36,8 @@ pub(in crate::store) struct Medium {
     elsewhere: Option<Arc<dyn Elsewhere>>,
     /// Held while payloads are removed or copied, so that a copy cannot bring back a payload that is removed at the
     /// same time.
-    changing: Mutex<()>,
+    pub(super) changing: Mutex<()>,
     reclaiming: AtomicBool,
-}
-
-/// What a destruction has done.
-pub(in crate::store) struct Destroyed {
-    pub removed: Removed,
-    /// The condemned segments, which are gone now.
-    pub segments: BTreeSet<u64>,
-    /// The newest segment that may have held any of the payloads.
-    pub newest: u64,
 }
 
 impl Medium {
@@ -57,20 +47,22 @@ impl Medium {
         Medium { name: name.to_owned(), journal, index, elsewhere, changing, reclaiming }
     }
 
-    /// Appends a payload of this length after its label. `done` runs once it is durable and indexed.
+    /// Appends a payload of this length after its label. `done` runs once it is durable and indexed. `original`
+    /// is the payload's present place if it is being copied.
     pub fn append(
         self: &Arc<Self>,
         key: Key,
         labelled: Option<Labelled>,
         parts: Vec<Bytes>,
         length: u32,
+        original: Option<Place>,
         done: impl FnOnce(Position) + Send + 'static,
     ) -> Result<Plug<'_>, AppendError> {
         let label = labelled.map(|labelled| (LABELS, vec![labelled.to_bytes().into()]));
         let medium = self.clone();
         self.journal.append_batch(label.into_iter().chain([(key.stream(), parts)]).collect(), move |positions| {
             let Some(&position) = positions.last() else { return };
-            medium.index.insert(key, Place { position, length }, labelled);
+            medium.index.insert_instead_of(original, key, Place { position, length }, labelled);
             done(position);
         })
     }
@@ -85,6 +77,11 @@ impl Medium {
     /// The object store that has the segment, and the object's length.
     fn object(&self, segment: u64) -> Option<(&dyn Elsewhere, u64)> {
         self.elsewhere.as_deref().zip(self.index.object(segment))
+    }
+
+    /// Whether full segments move to another medium.
+    pub(super) fn has_other_medium(&self) -> bool {
+        self.elsewhere.is_some()
     }
 
     /// Whether a segment exists, on the disk or on the other medium.
@@ -162,40 +159,6 @@ impl Medium {
         self.remove_found(self.find(commitments)?)
     }
 
-    /// Removes any of these payloads that are stored, and destroys their bytes. Segments stay
-    /// [condemned](Index::condemned) until the caller confirms that no copy is left. After a failure, the next call
-    /// continues the work. If `seals` is set, the newest segment is sealed even if it holds none of the payloads.
-    pub fn destroy(self: &Arc<Self>, commitments: &[Commitment], seals: bool) -> Result<Destroyed, StoreError> {
-        let _alone = self.changing.lock();
-        let found = self.find(commitments)?;
-        let mut segments: BTreeSet<_> = found.iter().map(|found| found.place.position.segment).collect();
-        for key in commitments.iter().map(Key::from) {
-            let remains = self.index.remains(key).map_err(unavailable)?;
-            segments.extend(remains.into_iter().filter(|segment| self.has_segment(*segment)));
-        }
-        let has_any = !segments.is_empty();
-        self.index.condemn(segments).map_err(unavailable)?;
-        let condemned = self.index.condemned();
-        let newest = *self.journal.segment_numbers().end();
-        // A bucket may hold recent copies of the newest segment's payloads. They are deleted once it is sealed and
-        // moved.
-        if seals || condemned.contains(&newest) || has_any && self.elsewhere.is_some() {
-            self.seal()?;
-        }
-        let newest = self.journal.segment_numbers().end() - 1;
-        let removed = self.remove_found(found)?;
-        condemned.iter().try_for_each(|segment| self.reclaim_segment(*segment))?;
-        Ok(Destroyed { removed, segments: condemned, newest })
-    }
-
-    /// Continues failed destructions in the segments that have left the disk. The segments stay condemned until a
-    /// destruction is confirmed.
-    pub fn reclaim_condemned_objects(self: &Arc<Self>) -> Result<(), StoreError> {
-        let _alone = self.changing.lock();
-        let mut objects = self.index.condemned().into_iter().filter(|segment| self.object(*segment).is_some());
-        objects.try_for_each(|segment| self.reclaim_segment(segment))
-    }
-
     /// Seals the newest segment. The journal does not seal an empty segment, and the index treats a segment as full
     /// only once the next one has a record. An empty removal record is therefore written before the seal and another
     /// after it.
@@ -214,15 +177,16 @@ impl Medium {
         Ok(self.find(label.map(|label| label.key).as_slice())?.pop())
     }
 
-    fn find(&self, commitments: &[Commitment]) -> Result<Vec<Indexed>, StoreError> {
+    /// Returns those of the payloads that are stored. Each comes once, or its removal would be counted twice.
+    pub(super) fn find(&self, commitments: &[Commitment]) -> Result<Vec<Indexed>, StoreError> {
         let mut found = Vec::new();
-        for key in commitments.iter().map(Key::from) {
+        for key in BTreeSet::from_iter(commitments.iter().map(Key::from)) {
             found.extend(self.index.find(key).map_err(unavailable)?);
         }
         Ok(found)
     }
 
-    fn remove_found(self: &Arc<Self>, found: Vec<Indexed>) -> Result<Removed, StoreError> {
+    pub(super) fn remove_found(self: &Arc<Self>, found: Vec<Indexed>) -> Result<Removed, StoreError> {
         debug_assert!(self.changing.is_locked(), "payloads are removed while they may be copied");
         let mut removed = Removed::default();
         for group in found.chunks(REMOVALS_PER_RECORD) {
@@ -231,6 +195,15 @@ impl Medium {
             removed.bytes += group.iter().map(|found| u64::from(found.place.length)).sum::<u64>();
         }
         Ok(removed)
+    }
+
+    /// Writes removal records for records that the index does not list.
+    pub(super) fn note_dead(self: &Arc<Self>, dead: &[Listed]) -> Result<(), StoreError> {
+        let mut notes = Copies::new(self);
+        for group in dead.chunks(REMOVALS_PER_RECORD) {
+            notes.append(None, encode_removals(group.iter().map(|it| (Key::from(it.stream), it.position))))?;
+        }
+        notes.wait_for_all().map(drop)
     }
 
     fn note_removed(self: &Arc<Self>, removed: Vec<Indexed>) -> Result<(), StoreError> {
@@ -278,7 +251,7 @@ impl Medium {
 
     /// Copies a full segment's live records to the end of the journal, and deletes the segment. The caller holds
     /// `changing`.
-    fn reclaim_segment(self: &Arc<Self>, segment: u64) -> Result<(), StoreError> {
+    pub(super) fn reclaim_segment(self: &Arc<Self>, segment: u64) -> Result<(), StoreError> {
         debug_assert!(self.changing.is_locked(), "a copy could bring back what is removed meanwhile");
         if !self.has_segment(segment) {
             return Ok(());
@@ -390,7 +363,9 @@ impl<'a> Copies<'a> {
             let parts = vec![payload.clone()];
             let done = move |_| _ = durable.send(u64::from(length));
             let appended = match of {
-                Some(Indexed { key, labelled, .. }) => medium.append(key, labelled, parts, length, done).map(drop),
+                Some(Indexed { key, labelled, place }) => {
+                    medium.append(key, labelled, parts, length, Some(place), done).map(drop)
+                }
                 // These removals are already applied. Only the mark and the segment usage change.
                 None => self.medium.journal.append(REMOVALS, parts, move |position| {
                     medium.index.remove(&[], Mark { position, stream: REMOVALS }, length);
@@ -445,7 +420,7 @@ impl<'a> Copies<'a> {
     }
 }
 
-fn unread(error: ReadError) -> StoreError {
+pub(super) fn unread(error: ReadError) -> StoreError {
     match error {
         ReadError::Corrupt { .. } => StoreError::Corrupt(error.to_string()),
         ReadError::UnknownSegment { .. } | ReadError::Io { .. } => StoreError::Unavailable(error.to_string()),

@@ -437,6 +437,10 @@ impl Store for PostgresStore {
         })
     }
 
+    fn destroys_in_bulk(&self) -> bool {
+        true
+    }
+
     fn find(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Vec<Presence>, StoreError>> {
         Box::pin(async move { self.shared.find(&commitments).await })
     }

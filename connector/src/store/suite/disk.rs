@@ -231,6 +231,42 @@ async fn disk_destroyed_bytes_are_nowhere() {
 }
 
 #[tokio::test]
+async fn disk_a_destruction_copies_no_other_payload_and_a_rebuilt_index_lists_no_overwritten_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = DiskOptions { segment_bytes: 4 << 20, ..DiskOptions::default() };
+    let store = open_with(dir.path(), &options);
+    // These fill one segment, and half of the newest.
+    let records: Vec<_> = (0..60).map(|number| labelled(number, 100_000)).collect();
+    for record in records.iter().chain([&records[3]]) {
+        store.keep(record.clone()).await.unwrap();
+    }
+    let (gone, kept): (Vec<_>, Vec<_>) = records.iter().partition(|record| record.salt.0[0] % 10 == 3);
+    let places = || Vec::from_iter(kept.iter().map(|it| store.medium().place((&it.commitment).into()).unwrap()));
+    let before = places();
+    let named_twice = gone.iter().chain(&gone).map(|record| record.commitment).collect();
+    assert_eq!(store.destroy(named_twice).await.unwrap().payloads, gone.len() as u64);
+    until_reclaimed(&store).await;
+    assert_eq!(places(), before);
+    assert!(!gone.iter().any(|record| is_below(&[dir.path()], record)));
+    assert!(fs::metadata(&segments(dir.path())[1]).unwrap().len() < 3 << 20, "the sealed segment keeps its reserve");
+
+    // The second copy of the payload that was stored twice goes with its segment.
+    let (first, second): (Vec<_>, Vec<_>) = kept.iter().copied().partition(|record| record.salt.0[0] < 40);
+    store.remove(second.iter().map(|record| record.commitment).collect()).await.unwrap();
+    store.medium().seal().unwrap();
+    store.reclaim();
+    until_reclaimed(&store).await;
+    let killed = copy_of(dir.path());
+    let without_index = copy_of(dir.path());
+    fs::remove_dir_all(index(without_index.path())).unwrap();
+    for dir in [killed, without_index] {
+        let store = open_with(dir.path(), &options);
+        assert_eq!(store.lost_payloads(), 0);
+        lists_exactly(&store, first.clone()).await;
+    }
+}
+
+#[tokio::test]
 async fn disk_destruction_that_a_crash_has_interrupted_goes_on() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());

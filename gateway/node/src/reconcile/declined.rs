@@ -25,12 +25,15 @@ impl Work<'_> {
         if !has_copies && (*is_done || !self.may_have_copies()?) {
             return Ok(true);
         }
-        let _turn = self.reconciler.disposing.acquire().await;
+        let mut turn = self.take_turn().await;
         self.connector.settle().await?;
         self.forget_pulls()?;
         let first = self.connector.progress().removed.read(self.ledger)?.unwrap_or(0);
         // Destroying a page at a time would copy the later pages again and again, so all are removed first.
         for disposal in [Disposal::Remove, Disposal::Destroy] {
+            if disposal == Disposal::Destroy && has_copies {
+                turn = self.await_other_removals(turn).await;
+            }
             for page in source.pages(first..Offset::MAX) {
                 let mut page = page?;
                 if !self.node.has_dropped(self.ledger.topic) {

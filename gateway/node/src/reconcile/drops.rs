@@ -30,7 +30,7 @@ impl Work<'_> {
         while done < newest {
             let drops = reader.drops_after(done)?;
             done = drops.last().map_or(newest, |last| last.height);
-            let _turn = self.reconciler.disposing.acquire().await;
+            let _turn = self.take_turn().await;
             self.connector.settle().await?;
             // Destroying a page at a time would copy the later pages again and again, so all are removed first.
             // Abandoned uploads are also destroyed now, because no later erasure could find them by name.
@@ -83,7 +83,7 @@ impl Work<'_> {
         let kept = self.kept_files();
         let written: BTreeSet<_> = noted.iter().copied().filter(|file| !kept.has_file(*file)).collect();
         if !written.is_empty() {
-            let _turn = self.reconciler.disposing.acquire().await;
+            let _turn = self.take_turn().await;
             for page in reader.pieces(written.clone(), Height::MAX) {
                 let mut pieces = page?;
                 pieces.retain(|piece| self.discarded(piece).is_some() || piece.base_offset < reader.log_start_offset());

@@ -99,6 +99,11 @@ struct GatheredPayloads {
     /// Why an earlier part is not destroyed yet. The rest is still removed, so that a database needs one `VACUUM` for
     /// all.
     failure: Option<StoreError>,
+    /// Set in a first pass that only removes payloads, so that the second can [destroy them in bulk](super::gathering).
+    /// It leaves out what is found by listing the stores, since the second pass could not find that again.
+    only_removes: bool,
+    /// Whether this pass has found any payloads, stored or not.
+    has_found_any: bool,
 }
 
 /// Tells the organisation's other nodes, when they ask, which of a ledger's erasures this one has carried out.
@@ -150,7 +155,10 @@ impl Work<'_> {
         }
         // An erased name may have had uploads that were abandoned.
         self.remove_dropped(source).await?;
-        let turn = self.reconciler.disposing.acquire().await;
+        let mut turn = self.take_turn().await;
+        if self.destroys_in_bulk() && self.remove_erased(source, state.at(Stage::Seen)).await? {
+            turn = self.await_other_removals(turn).await;
+        }
         let reached = self.destroy_erased(source, state.at(Stage::Seen)).await?;
         let count = reached.iter().filter(|(_, stage)| matches!(stage, Stage::Destroyed | Stage::CarriedOut)).count();
         if count > 0 && self.reconciler.keeps_erased.is_none() {
@@ -279,10 +287,27 @@ impl Work<'_> {
             || self.node.global().last_received(self.ledger, self.node.org())?.is_some())
     }
 
+    /// Removes the payloads of these erasures without destroying them, and returns whether there are any.
+    async fn remove_erased(self, source: &Source, seen: Vec<Erasure>) -> Result<bool, StepError> {
+        let mut pending = GatheredPayloads { only_removes: true, ..GatheredPayloads::default() };
+        self.dispose_of_erased(source, seen, &mut pending).await?;
+        Ok(pending.has_found_any)
+    }
+
     /// Destroys the payloads of these erasures as far as that is possible now, and returns the stage that each erasure
     /// has reached.
     async fn destroy_erased(self, source: &Source, seen: Vec<Erasure>) -> Result<Vec<(Erasure, Stage)>, StepError> {
         let mut pending = GatheredPayloads::default();
+        let reached = self.dispose_of_erased(source, seen, &mut pending).await?;
+        pending.failure.map_or(Ok(reached), |error| Err(error.into()))
+    }
+
+    async fn dispose_of_erased(
+        self,
+        source: &Source,
+        seen: Vec<Erasure>,
+        pending: &mut GatheredPayloads,
+    ) -> Result<Vec<(Erasure, Stage)>, StepError> {
         let mut reached = Vec::new();
         if seen.is_empty() {
             return Ok(reached);
@@ -290,15 +315,17 @@ impl Work<'_> {
         self.connector.settle().await?;
         for erasure in seen {
             let stage = match source.replica() {
-                Some(replica) => self.find_erased(&replica.reader, &erasure, &mut pending).await?,
-                None => self.find_unfollowed(source, &erasure, &mut pending).await?,
+                Some(replica) => self.find_erased(&replica.reader, &erasure, pending).await?,
+                None => self.find_unfollowed(source, &erasure, pending).await?,
             };
             reached.push((erasure, stage));
-            self.destroy(&mut pending, AT_ONCE).await?;
+            self.destroy(pending, AT_ONCE).await?;
         }
-        self.find_undecided_rewrites(source, &reached, &mut pending).await?;
-        self.destroy(&mut pending, 1).await?;
-        pending.failure.map_or(Ok(reached), |error| Err(error.into()))
+        if !pending.only_removes {
+            self.find_undecided_rewrites(source, &reached, pending).await?;
+        }
+        self.destroy(pending, 1).await?;
+        Ok(reached)
     }
 
     /// Gathers the proposed rewrites that have records of erasures whose other payloads are gathered already.
@@ -332,9 +359,11 @@ impl Work<'_> {
         if pending.payloads.len() + pending.listed.len() >= at_least {
             let payloads = std::mem::take(&mut pending.payloads);
             let listed = std::mem::take(&mut pending.listed);
-            match pending.failure {
-                Some(_) => _ = self.discard(&payloads, &listed, Disposal::Remove).await?,
-                None => pending.failure = self.discard(&payloads, &listed, Disposal::Destroy).await.err(),
+            pending.has_found_any = true;
+            // After a failure the listed payloads stay, so that the next attempt finds them.
+            match pending.only_removes || pending.failure.is_some() {
+                true => _ = self.discard(&payloads, &[], Disposal::Remove).await?,
+                false => pending.failure = self.discard(&payloads, &listed, Disposal::Destroy).await.err(),
             }
         }
         Ok(())
@@ -398,7 +427,7 @@ impl Work<'_> {
                 pending.payloads.extend(pieces?.iter().flat_map(|piece| self.discarded(piece)));
                 self.destroy(pending, AT_ONCE).await?;
             }
-            if stage != Stage::Seen {
+            if stage != Stage::Seen && !pending.only_removes {
                 for listed in self.listed_within(offsets).await? {
                     let Origin::Ordered { first, .. } = listed.label.origin else { continue };
                     match staying.binary_search_by_key(&first, |entry| entry.base_offset) {

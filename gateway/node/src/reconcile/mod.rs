@@ -21,6 +21,7 @@
 //! | [`adoption`] | taking over what dismissed nodes have left in a bucket or a database |
 //! | `source` | reading a partition's ledger, whether this node follows it or not |
 //! | `stale` | payloads that are still stored although the step that removes them has passed |
+//! | `gathering` | letting partitions share the cost of a destruction |
 //! | `former` | erasures on a ledger that this node no longer follows |
 //! | `counting` | how much the stores hold of each partner's payloads |
 //! | `status` | what is missing or failing, and whether a new node has its payloads |
@@ -38,6 +39,7 @@ mod drops;
 mod erasures;
 mod fill;
 mod former;
+mod gathering;
 mod lane;
 pub mod losses;
 pub mod only_copies;
@@ -134,6 +136,8 @@ pub struct Reconciler {
     /// Held while a note of kept files changes, because the scrub changes those notes too.
     noting_kept: Mutex<()>,
     disposing: Semaphore,
+    /// When a partition last removed payloads that it is going to destroy. See [`gathering`].
+    last_removal: Mutex<Instant>,
     replacing: Semaphore,
     status: Mutex<status::Known>,
 }
@@ -225,6 +229,7 @@ impl Reconciler {
             knows_sinks: AtomicBool::new(false),
             noting_kept: Mutex::default(),
             disposing: Semaphore::new(DISPOSING_AT_ONCE),
+            last_removal: Instant::now().into(),
             replacing: Semaphore::new(REPLACING_AT_ONCE),
         })
     }
@@ -464,7 +469,7 @@ impl<'a> Work<'a> {
             self.partition.erased.lock().clear();
             self.partition.round.store(round, Ordering::Release);
             if is_new && !self.node.global().system().is_at_home(self.ledger.topic) {
-                let _turn = self.reconciler.disposing.acquire().await;
+                let _turn = self.take_turn().await;
                 self.count().await.or_log("adopted payloads count towards partners' budgets from the next start on");
             }
         }

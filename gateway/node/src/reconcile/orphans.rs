@@ -121,7 +121,7 @@ impl Work<'_> {
                 return Ok(false);
             }
         }
-        let _turn = self.reconciler.disposing.acquire().await;
+        let _turn = self.take_turn().await;
         self.partition.has_proposed.store(false, Ordering::Relaxed);
         // The flag is set when a write begins, and the search must see its payload.
         self.connector.settle().await?;

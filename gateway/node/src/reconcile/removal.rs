@@ -61,7 +61,7 @@ impl Work<'_> {
         if end <= next.min(wanted - 1) || source.is_deleted && end < wanted {
             return Ok(false);
         }
-        let _turn = self.reconciler.disposing.acquire().await;
+        let turn = self.take_turn().await;
         self.connector.settle().await?;
         let mut offsets = next..end.min(wanted);
         if let Some(reader) = source.replica().map(|it| &it.reader).filter(|it| it.has_files()) {
@@ -76,20 +76,35 @@ impl Work<'_> {
         }
         let is_erased = source.is_deleted && has_erasures || self.may_be_erased(source, &offsets)?;
         // Destroying a page at a time would copy the later pages again and again, so all are removed first.
-        for disposal in [Disposal::Remove].into_iter().chain(is_erased.then_some(Disposal::Destroy)) {
-            // The batch in which the log begins stays whole.
-            for page in source.pages(offsets.clone()) {
-                let page = page?;
-                let removed = self.discard(&page.payloads, &[], disposal).await?;
-                let before = page.offsets.end;
-                tracing::debug!(ledger = %self.ledger, before, removed.payloads, removed.bytes, "payloads removed");
-            }
+        let removed = self.discard_offsets(source, &offsets, Disposal::Remove).await?;
+        let _turn = if is_erased && removed > 0 { self.await_other_removals(turn).await } else { turn };
+        if is_erased {
+            self.discard_offsets(source, &offsets, Disposal::Destroy).await?;
         }
         self.destroy_listed(source, offsets.clone()).await?;
         let next = offsets.end.min(deleted_before).max(next);
         notes.write(self.ledger, &next)?;
         *state = State { due: None, removed_before: Some(next), ..*state };
         Ok(offsets.end == wanted)
+    }
+
+    /// Disposes of the payloads at these offsets, and returns how many were stored. The batch in which the log begins
+    /// stays whole.
+    async fn discard_offsets(
+        self,
+        source: &Source,
+        offsets: &Range<Offset>,
+        disposal: Disposal,
+    ) -> Result<u64, StepError> {
+        let mut payloads = 0;
+        for page in source.pages(offsets.clone()) {
+            let page = page?;
+            let removed = self.discard(&page.payloads, &[], disposal).await?;
+            let before = page.offsets.end;
+            tracing::debug!(ledger = %self.ledger, before, removed.payloads, removed.bytes, "payloads removed");
+            payloads += removed.payloads;
+        }
+        Ok(payloads)
     }
 
     /// Whether nothing is left of a deleted partition. With erasures that is unknown, since removed bytes can stay in a

@@ -428,10 +428,15 @@ impl Journal {
         read::visit(&self.segments, segment, visit)
     }
 
-    /// Overwrites payloads with zeros in a segment that is about to be removed, so that their bytes do not stay on the
-    /// disk.
+    /// Overwrites payloads with zeros in a full segment, so that their bytes do not stay on the disk. Their headers
+    /// stay, so the segment can still be listed, and opened by a [header scan](Scan::Headers).
     pub fn blank(&self, segment: u64, records: &[Listed]) -> Result<(), ReadError> {
         read::blank(&self.segments, segment, records)
+    }
+
+    /// Frees the unused space of a segment that was [sealed](Self::seal) before it was full.
+    pub fn trim(&self, segment: u64) -> Result<(), ReadError> {
+        read::trim(&self.segments, segment)
     }
 
     /// Removes a segment of a journal of [independent](Options::independent) records. Returns false for the segment

@@ -1,6 +1,6 @@
 //! This module reads the journal's records by their positions.
 //!
-//! It also lists, copies and blanks the records of full segments.
+//! It also lists, copies, blanks and trims the records of full segments.
 
 use std::fs::File;
 use std::io;
@@ -121,6 +121,15 @@ pub struct Listed {
     pub length: u32,
 }
 
+impl Listed {
+    const NO_STREAM: StreamId = StreamId([0; 16]);
+
+    /// Whether these are the bytes between a damaged header and the next valid one, whose stream is unknown.
+    pub fn is_unreadable(&self) -> bool {
+        self.stream == Self::NO_STREAM
+    }
+}
+
 /// A full segment as it is in its file.
 #[derive(Clone, Debug)]
 pub struct Image {
@@ -181,7 +190,7 @@ fn list(segments: &Segments, number: u64) -> Result<(Vec<Listed>, u64), ReadErro
                 let next =
                     reader.headers_behind(at + 8).map_err(io_error(&segment))?.first.unwrap_or(reader.file_bytes);
                 let length = next.saturating_sub(at + RECORD_HEADER_BYTES) as u32;
-                records.push(Listed { position, stream: StreamId([0; 16]), length });
+                records.push(Listed { position, stream: Listed::NO_STREAM, length });
                 at = next;
             }
         }
@@ -229,6 +238,13 @@ pub(super) fn blank(segments: &Segments, number: u64, records: &[Listed]) -> Res
         segment.file.sync_data()
     };
     overwrite().map_err(io_error(&segment))
+}
+
+/// Cuts a full segment's file off after its end mark.
+pub(super) fn trim(segments: &Segments, number: u64) -> Result<(), ReadError> {
+    let (_, end) = list(segments, number)?;
+    let segment = open(segments, Position { segment: number, offset: FIRST_RECORD as u32 })?;
+    segment.file.set_len(end).map_err(io_error(&segment))
 }
 
 /// The payload's length.

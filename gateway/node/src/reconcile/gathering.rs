@@ -1,0 +1,43 @@
+//! Lets the partitions that destroy payloads at about the same time share the cost.
+//!
+//! A bucket rewrites every segment that has a destroyed payload, and a database vacuums its table. All partitions share
+//! both. So each partition first removes its payloads, which is cheap, and waits until no further partition follows.
+//! The first destruction then takes the bytes of all of them along, and the others find nothing left to do.
+
+use super::Work;
+use std::time::Duration;
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, sleep_until};
+
+/// How long the partitions wait for a further one. Each looks at its ledger only about once a second.
+const LULL: Duration = Duration::from_secs(3);
+/// The longest wait, so that a steady flow of erasures cannot put off their confirmations.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+impl<'a> Work<'a> {
+    /// Whether any of our stores destroys many payloads for the price of one.
+    pub(super) fn destroys_in_bulk(self) -> bool {
+        self.connector.stores().any(|(_, store)| store.destroys_in_bulk())
+    }
+
+    /// Waits for other partitions between removing payloads and destroying them, if our stores gain by that. It gives
+    /// up this partition's `turn` meanwhile, and returns a new one.
+    pub(super) async fn await_other_removals(self, turn: SemaphorePermit<'a>) -> SemaphorePermit<'a> {
+        if !self.destroys_in_bulk() {
+            return turn;
+        }
+        drop(turn);
+        let began = Instant::now();
+        *self.reconciler.last_removal.lock() = began;
+        let end = || (*self.reconciler.last_removal.lock() + LULL).min(began + WAIT_MAX);
+        while Instant::now() < end() {
+            sleep_until(end()).await;
+        }
+        self.take_turn().await
+    }
+
+    /// Waits until this partition may work on the stores.
+    pub(super) async fn take_turn(self) -> SemaphorePermit<'a> {
+        self.reconciler.disposing.acquire().await.expect("the semaphore is never closed")
+    }
+}
