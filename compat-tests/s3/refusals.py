@@ -144,6 +144,7 @@ class Refusals(Case):
         self.refused("NoSuchVersion", S3.delete_object, **FILE, VersionId="3")
         self.assertEqual(ask("PUT", PATH + "%0A"), "InvalidArgument")
         self.assertEqual(ask("PUT", PATH + "?renameObject"), "NotImplemented")
+        self.assertEqual(ask("GET", PATH + "?part&partNumber=1&uploadId=1"), "NotImplemented")
         self.assertEqual(ask("DELETE", "/guards?metadataConfiguration"), "NotImplemented")
         self.assertEqual(
             ask("POST", "/guards", b"-", {"Content-Type": "multipart/form-data; boundary=a"}), "NotImplemented"

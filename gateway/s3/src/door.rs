@@ -224,7 +224,9 @@ fn check_supported(visit: &UnadmittedRequest, operation: &str, headers: &HeaderM
     let is_subresource = |(name, value): &(String, String)| {
         value.is_empty() && !is_header(name) || name == "uploadId" || name == "partNumber"
     };
-    if FALLBACKS.contains(&operation) && visit.query.iter().any(is_subresource) {
+    // `s3s` takes a request for a part's bytes for one that lists the parts.
+    let reads_part = operation == "ListParts" && visit.parameter("part").is_some();
+    if reads_part || FALLBACKS.contains(&operation) && visit.query.iter().any(is_subresource) {
         return Err(s3_error!(NotImplemented, "the query names no operation that is supported"));
     }
     check_version(visit.parameter("versionId"))

@@ -94,8 +94,24 @@ pub(super) fn run(Arguments { file, dry_run, prune, node, .. }: Arguments, out: 
 
 fn read(path: &Path) -> Result<Wanted, CliError> {
     let text = text_file::read(path).map_err(|error| CliError::Unreadable(path.to_owned(), error))?;
-    let file = toml_edit::de::from_str(&text).map_err(|error| CliError::file(path, error.to_string().trim_end()))?;
-    Wanted::of(&file).map_err(|error| CliError::file(path, error))
+    let mistake = |error: String| CliError::file(path, for_terminal(&error));
+    let file = toml_edit::de::from_str(&text).map_err(|error| mistake(error.to_string()))?;
+    Wanted::of(&file).map_err(|error| mistake(error.to_string()))
+}
+
+/// Returns a message that quotes the file, without control characters, and without the middle of very long lines.
+fn for_terminal(message: &str) -> String {
+    const END_CHARS: usize = 200;
+    let line = |line: &str| {
+        let start = line.char_indices().nth(END_CHARS).map(|(at, _)| at);
+        let end = line.char_indices().nth_back(END_CHARS).map(|(at, _)| at);
+        let line = match start.zip(end) {
+            Some((start, end)) if start < end => format!("{} ... {}", &line[..start], &line[end..]),
+            _ => line.to_owned(),
+        };
+        line.replace(|letter: char| letter.is_control() && letter != '\t', "\u{fffd}")
+    };
+    Vec::from_iter(message.lines().map(line)).join("\n")
 }
 
 /// Carries out the plan, and returns the number of changes that were not made.
@@ -156,4 +172,15 @@ fn report(change: impl std::fmt::Display, outcome: Result<(), CliError>, out: &O
 fn tell(change: impl std::fmt::Display, out: &Output) {
     say!(out, "{change}");
     out.push("changes", change.to_string().into());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_neither_controls_the_terminal_nor_floods_it() {
+        let shown = for_terminal(&format!("line 1\n\u{1b}[2J{} is not a name\n", "ü".repeat(5_000_000)));
+        assert!(shown.starts_with("line 1\n\u{fffd}[2Jü") && shown.ends_with("ü is not a name") && shown.len() < 1000);
+    }
 }

@@ -68,7 +68,10 @@ impl Expectation {
         let invalid = |text: &str, what| ScheduleError::Invalid(text.to_owned(), what);
         let time = |text: &String| {
             let padded = if text.find(':') == Some(1) { format!("0{text}") } else { text.clone() };
-            padded.parse::<Time>().map_err(|_| invalid(text, "a time of day such as 09:00"))
+            // The parser would accept a date, an offset or a zone, and then drop it.
+            let is_plain = text.bytes().all(|byte| byte.is_ascii_digit() || b":.".contains(&byte));
+            let time = padded.parse::<Time>().ok().filter(|_| is_plain);
+            time.ok_or_else(|| invalid(text, "a time of day such as 09:00, whose zone is given separately"))
         };
         match self {
             Expectation { every: Some(every), .. } if *self == Expectation::every(every) => {
@@ -196,6 +199,7 @@ mod tests {
             (r#"{"every": "1 month"}"#, "a length of time"),
             (r#"{"by": "25:00", "zone": "UTC"}"#, "a time of day"),
             (r#"{"by": "09:00", "zone": "Berlin"}"#, "a time zone"),
+            (r#"{"by": "09:00+05:00", "zone": "UTC"}"#, "whose zone is given separately"),
             (r#"{"by": "09:00", "zone": "UTC", "days": ["t"]}"#, "a day of the week"),
             (r#"{"by": "09:00", "zone": "UTC", "holidays": ["24.12."]}"#, "a date"),
         ] {
