@@ -29,11 +29,15 @@ jobs:
         run: >-
           docker run --rm --user "$(id -u):$(id -g)" --volume "$PWD:/source" --workdir /source rust:1.100-bookworm
           cargo build --profile dist --locked --package waybill --bin waybill
+      - name: Check that glibc 2.34 is enough, as the manual says
+        run: |
+          needed=$(objdump -T target/dist/waybill | grep -o 'GLIBC_[0-9.]*' | sort -V | tail -1)
+          [ "$(printf '%s\n' "$needed" GLIBC_2.34 | sort -V | tail -1)" = GLIBC_2.34 ] || { echo "::error::It needs $needed"; exit 1; }
       - run: docker/package --binary target/dist/waybill
       - run: helm package docker/chart --destination target/package
       - run: sha256sum -- waybill* >SHA256SUMS
         working-directory: target/package
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages
           path: target/package
@@ -46,7 +50,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: packages
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "Waybill ${GITHUB_REF_NAME#v}" waybill* SHA256SUMS

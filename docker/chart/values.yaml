@@ -34,6 +34,7 @@ peers:
   # LoadBalancer lets in partners from outside the cluster. A member needs none: it can dial out.
   type: ClusterIP
   port: 9094
+  # AWS's Load Balancer Controller needs service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing.
   annotations: {}
   loadBalancerSourceRanges: []
 
@@ -42,6 +43,8 @@ clients:
   # For clients outside the cluster: one host name for each node, which it advertises instead of its pod's. Each pod then has a
   # Service NAME-NUMBER-clients, to which its name must lead.
   hosts: []
+  # The nodes advertise port 9093, so any other type needs a forwarder of your own from that port. A balancer that is a proxy
+  # hides the clients' addresses from ACLs and the audit log.
   type: LoadBalancer
   annotations: {}
   loadBalancerSourceRanges: []

@@ -110,6 +110,10 @@ metadata:
   {{- end }}
 spec:
   type: {{ .values.type }}
+  {{- if and (eq .suffix "clients") (eq .values.type "LoadBalancer") }}
+  # Otherwise ACLs, quotas and the audit log would see the addresses of the cluster's machines instead of the clients'.
+  externalTrafficPolicy: Local
+  {{- end }}
   {{- with .values.loadBalancerSourceRanges }}
   loadBalancerSourceRanges: {{ toJson . }}
   {{- end }}
