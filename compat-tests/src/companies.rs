@@ -8,14 +8,18 @@ use waybill_test_servers::HeldPort;
 
 use crate::command::{self, Finished};
 use crate::harness::{BackgroundProcess, Harness, Process, Readiness};
+use crate::installed::Service;
 use crate::librdkafka::{produce_texts, read_all, texts, topics};
 use crate::wait::{LIMIT, eventually};
 use crate::{binary, http};
 
 /// A machine with at most one node, in its directory `node`. Commands find that node without flags.
+///
+/// Where [services are wanted](Service::is_wanted), its first start installs the node. It then has no [`Process`].
 #[derive(Debug, Default)]
 pub struct Machine {
     node: Option<Process>,
+    service: Option<Service>,
     home: Harness,
     /// For other nodes, Kafka clients and operators.
     ports: [HeldPort; 3],
@@ -182,6 +186,15 @@ impl Machine {
 
     /// Starts the node, and waits until it is ready.
     pub fn start(&mut self) {
+        if Service::is_wanted() {
+            self.home.adopt_log("node.log");
+            let service = self.service.take();
+            let service =
+                service.unwrap_or_else(|| Service::install(self.command("install"), self.home.path(), &self.kafka()));
+            self.service.insert(service).control(&["start"]);
+            eventually("the node is ready", LIMIT, || http::get(&self.http(), "/readyz").filter(|it| it.0 == 200));
+            return;
+        }
         self.launch();
         self.wait_until_ready();
     }
@@ -209,6 +222,14 @@ impl Machine {
         self.node.as_ref().expect("a running node")
     }
 
+    /// SIGHUP for the node, whether it is installed or not.
+    pub fn hang_up(&self) {
+        match &self.service {
+            Some(service) => service.control(&["reload"]),
+            None => self.node().reload(),
+        }
+    }
+
     /// SIGHUP for the node. Waits until its log has this text.
     pub fn reload(&self, text: &str) {
         self.node().reload();
@@ -223,6 +244,10 @@ impl Machine {
     /// SIGKILL for the node.
     pub fn kill(&mut self) {
         self.node = None;
+        if let Some(service) = &self.service {
+            service.control(&["kill", "--signal", "KILL"]);
+            service.control(&["stop"]);
+        }
     }
 }
 

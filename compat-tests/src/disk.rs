@@ -15,6 +15,7 @@ use crate::wait::LIMIT;
 #[derive(Debug)]
 pub struct Disk {
     path: PathBuf,
+    mebibytes: usize,
 }
 
 impl Disk {
@@ -22,7 +23,17 @@ impl Disk {
     pub fn new(path: PathBuf, mebibytes: usize) -> Self {
         std::fs::create_dir_all(&path).expect("a directory of ours");
         mount(&format!("size={mebibytes}m"), &path);
-        Disk { path }
+        Disk { path, mebibytes }
+    }
+
+    /// Puts a new file system in the disk's place, with a copy of its files. It must not be in use.
+    pub fn replace(&self) {
+        let aside = self.path.with_extension("aside");
+        copy(&self.path, &aside);
+        command::run(Command::new("umount").arg(&self.path), b"", LIMIT).expect_success("umount");
+        mount(&format!("size={}m", self.mebibytes), &self.path);
+        copy(&aside.join("."), &self.path);
+        std::fs::remove_dir_all(aside).expect("a directory of ours");
     }
 
     /// Fills all remaining space with a file.

@@ -13,7 +13,7 @@
 //! - [`harness`] starts every background process, and keeps the logs of a failed story.
 //! - [`network`] runs `waybill dev` on a data directory: start, stop, kill, start again.
 //! - [`organisations`] sets up four organisations with operators' commands, and runs each node as its own process.
-//! - [`companies`] sets nodes up with `waybill init`, `invite` and `join`.
+//! - [`companies`] sets nodes up with `waybill init`, `invite` and `join`; [`installed`] runs them under systemd.
 //! - [`operator`] erases records at any of these nodes.
 //! - [`internet`] gives each of them its own network namespace, and cuts or slows the traffic between them
 //!   ([`detour`]).
@@ -60,6 +60,7 @@ pub mod firewall;
 pub mod fixture;
 pub mod harness;
 pub mod http;
+pub mod installed;
 pub mod internet;
 pub mod kcat;
 pub mod librdkafka;

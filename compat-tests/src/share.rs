@@ -12,7 +12,7 @@ use std::sync::Mutex;
 use crate::command;
 use crate::disk::Disk;
 use crate::harness::{BackgroundProcess, Harness};
-use crate::wait::LIMIT;
+use crate::wait::{LIMIT, eventually};
 
 const SFTP_SERVER: &str = "/usr/lib/openssh/sftp-server";
 
@@ -67,6 +67,14 @@ impl Share {
     /// Leaves the bare mount point. With sshfs the connection breaks too, so open files fail.
     pub fn unmount(&self) {
         command::run(&mut self.umount_command(), b"", LIMIT).expect_success("umount");
+        self.processes.lock().expect("no panic").clear();
+    }
+
+    /// Unmounts it as an operator does before replacing it, at a moment when no file is open there.
+    pub fn unmount_when_idle(&self) {
+        eventually("the share is idle", LIMIT, || {
+            command::run(Command::new("umount").arg(&self.mount_point), b"", LIMIT).status.success().then_some(())
+        });
         self.processes.lock().expect("no panic").clear();
     }
 

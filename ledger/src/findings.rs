@@ -84,7 +84,8 @@ checks! {
     SinkPaused, "sink-paused", "A sink is full or cannot write, and will resume when it can.";
     ReceiptArchivePaused, "receipt-archive-paused", "The receipt archive cannot be written. Deleted data stays on the nodes until it can.";
     ReceiptArchiveIncomplete, "receipt-archive-incomplete", "The receipt archive has gone on without content or evidence that this node could not get.";
-    TimeStampDelayed, "time-stamp-delayed", "A day of the receipt archive has no time stamp yet, because the authority gives none.";
+    TimeStampDelayed, "time-stamp-delayed", "A day of the receipt archive has no time stamp yet, because the authority gives no valid one.";
+    DeadLettersWait, "dead-letters-wait", "A dead-letter topic takes nothing. Its share group stops when too many letters wait.";
     MemberNearLimit, "member-near-limit", "A member uses most of what the core allows it: see `waybill network limit`.";
     MemberOverLimit, "member-over-limit", "A member needs more than the core allows it, and is refused: see `waybill network limit`.";
     ForgottenMember, "forgotten-member", "A member that joined after the restored backup asks to come back: `waybill invite` readmits it.";

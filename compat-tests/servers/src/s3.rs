@@ -2,10 +2,14 @@
 //! address.
 //!
 //! Like some servers that speak S3, it has neither conditional writes nor the request that deletes many objects.
+//! On request it also follows the rules of stores for records, which the server behind it lacks.
 
 use crate::HeldPort;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use hyper::http::request::Parts;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
@@ -28,6 +32,8 @@ pub const BUCKET: &str = "payloads";
 pub enum Fault {
     /// It answers 503 to requests with these methods.
     Refuses(&'static [&'static str]),
+    /// It answers 503 to writes of keys that have this text.
+    RefusesKeysWith(&'static str),
     /// It takes writes and carries them out when the fault is over, also if their clients have gone by then.
     HoldsWrites,
 }
@@ -47,6 +53,19 @@ struct Shared {
     service: tokio::sync::Mutex<S3Service>,
     fault: watch::Sender<Option<Fault>>,
     requests: Mutex<Vec<Method>>,
+    rules: Mutex<Rules>,
+    root: PathBuf,
+}
+
+#[derive(Debug, Default)]
+struct Rules {
+    is_locked: bool,
+    overwrites: usize,
+    /// The files of the objects that cannot be read.
+    offline: Vec<PathBuf>,
+    /// Keys that a directory cannot hold, as XML.
+    also_listed: String,
+    keeps_versions: bool,
 }
 
 impl S3 {
@@ -56,8 +75,13 @@ impl S3 {
         std::fs::create_dir(root.path().join(BUCKET)).expect("a directory of ours");
         let mut builder = S3ServiceBuilder::new(s3s_fs::FileSystem::new(root.path()).expect("a directory of ours"));
         builder.set_auth(SimpleAuth::from_single("acme", "a secret"));
-        let shared =
-            Shared { service: builder.build().into(), fault: watch::Sender::new(None), requests: Mutex::default() };
+        let shared = Shared {
+            service: builder.build().into(),
+            fault: watch::Sender::new(None),
+            requests: Mutex::default(),
+            rules: Mutex::default(),
+            root: root.path().to_owned(),
+        };
         let s3 = S3 { root, shared: Arc::new(shared), port: HeldPort::default(), serving: Mutex::default() };
         s3.come_back();
         s3
@@ -79,6 +103,49 @@ impl S3 {
     /// Begins a fault, or with `None` ends it.
     pub fn set_fault(&self, fault: Option<Fault>) {
         self.shared.fault.send_replace(fault);
+    }
+
+    /// From now on, an upload needs a checksum, as under S3's object lock, and cannot replace an object, as in an
+    /// immutable container of Azure.
+    pub fn lock(&self) {
+        self.shared.rules.lock().is_locked = true;
+    }
+
+    /// How many uploads were refused because their object exists.
+    pub fn overwrites(&self) -> usize {
+        self.shared.rules.lock().overwrites
+    }
+
+    /// Moves all present objects to an offline tier, where only their metadata can be read.
+    pub fn move_all_offline(&self) {
+        self.shared.rules.lock().offline = self.objects("");
+    }
+
+    /// From now on, the answer to an upload names a version, as in a versioned bucket.
+    pub fn keep_versions(&self) {
+        self.shared.rules.lock().keeps_versions = true;
+    }
+
+    /// Adds a key with this size to all listings. It is for keys that no file can have, and cannot be read.
+    pub fn list_also(&self, key: &str, size: u64) {
+        let time = "<LastModified>2020-01-01T00:00:00Z</LastModified>";
+        self.shared.rules.lock().also_listed +=
+            &format!("<Contents><Key>{key}</Key><Size>{size}</Size>{time}</Contents>");
+    }
+
+    /// Gives the objects below one prefix another, with their metadata.
+    pub fn rename(&self, from: &str, to: &str) {
+        let bucket = self.root.path().join(BUCKET);
+        for file in self.objects(from) {
+            let name = file.strip_prefix(bucket.join(from)).expect("an object below the prefix").display();
+            // This is where `s3s-fs` keeps an object's metadata.
+            let [before, after] = [from, to].map(|prefix| {
+                let [bucket, key] = [BUCKET, &format!("{prefix}/{name}")].map(|it| URL_SAFE_NO_PAD.encode(it));
+                self.root.path().join(format!(".bucket-{bucket}.object-{key}.metadata.json"))
+            });
+            std::fs::rename(before, after).expect("an object with metadata");
+        }
+        std::fs::rename(bucket.join(from), bucket.join(to)).expect("a directory of ours");
     }
 
     /// Waits until the requests that have arrived are carried out, except those that a fault holds.
@@ -174,8 +241,44 @@ async fn answer(shared: Arc<Shared>, request: Request<Incoming>) -> Response<Bod
         return failure(StatusCode::SERVICE_UNAVAILABLE);
     }
     if head.method == Method::PUT {
+        if matches!(*fault.borrow(), Some(Fault::RefusesKeysWith(text)) if head.uri.path().contains(text)) {
+            return failure(StatusCode::SERVICE_UNAVAILABLE);
+        }
         drop(fault.wait_for(|fault| *fault != Some(Fault::HoldsWrites)).await);
     }
+    if let Some((status, code)) = shared.broken_rule(&head) {
+        let body = Body::from(format!("<Error><Code>{code}</Code><Message>{}</Message></Error>", head.uri));
+        return Response::builder().status(status).body(body).expect("a response");
+    }
+    let is_listing = head.uri.query().is_some_and(|query| query.contains("list-type=2"));
+    let names_version = head.method == Method::PUT && shared.rules.lock().keeps_versions;
     let answer = shared.service.lock().await.call(Request::from_parts(head, body.to_bytes().into())).await;
-    answer.unwrap_or_else(|_| failure(StatusCode::INTERNAL_SERVER_ERROR))
+    let mut answer = answer.unwrap_or_else(|_| failure(StatusCode::INTERNAL_SERVER_ERROR));
+    if names_version {
+        answer.headers_mut().insert("x-amz-version-id", 1.into());
+    }
+    if let Some(listing) = answer.body().bytes().filter(|_| is_listing) {
+        let end = "</ListBucketResult>";
+        let more = format!("{}{end}", shared.rules.lock().also_listed);
+        *answer.body_mut() = String::from_utf8_lossy(&listing).replace(end, &more).into();
+    }
+    answer
+}
+
+impl Shared {
+    /// Returns the status and the code with which a request is refused, if it is.
+    fn broken_rule(&self, request: &Parts) -> Option<(StatusCode, &'static str)> {
+        let mut rules = self.rules.lock();
+        let file = self.root.join(request.uri.path().trim_start_matches('/'));
+        let has_checksum = request.headers.keys().any(|name| name.as_str().starts_with("x-amz-checksum-"));
+        match request.method {
+            Method::GET if rules.offline.contains(&file) => Some((StatusCode::FORBIDDEN, "InvalidObjectState")),
+            Method::PUT if rules.is_locked && !has_checksum => Some((StatusCode::BAD_REQUEST, "InvalidRequest")),
+            Method::PUT | Method::POST if rules.is_locked && file.is_file() => {
+                rules.overwrites += 1;
+                Some((StatusCode::CONFLICT, "BlobImmutableDueToPolicy"))
+            }
+            _ => None,
+        }
+    }
 }

@@ -88,6 +88,12 @@ impl Harness {
         BackgroundProcess { child, log: path, log_start, _harness: self.clone() }
     }
 
+    /// Treats a file in the directory as a log, although a process that was started elsewhere writes it.
+    pub fn adopt_log(&self, log: &str) {
+        let path = self.path().join(log);
+        self.0.remember(log, File::options().create(true).read(true).append(true).open(path).expect("a log file"));
+    }
+
     /// Copies all logs to `target/logs/TEST`, and prints their places and last lines. This is for failures that do not
     /// unwind through the harness's owner, such as one story's on a shared network.
     pub fn keep_logs(&self) {

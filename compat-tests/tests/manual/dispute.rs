@@ -12,8 +12,10 @@ use waybill_compat_tests::librdkafka::{Record, create_topic, delete_topic, keyed
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{binary, command, turn};
 
-use super::{read, transcript};
+use super::transcript;
+use crate::matrix::debian;
 
+const GUIDE: &str = include_str!("../../../docs/guides/dispute.md");
 const ARCHIVE: &str = "/srv/receipts";
 const ARCHIVED_ORDER: &str = "/srv/receipts/2027-01-12-node2/received-acme.orders-p1-0-0-9f86d081884c";
 const MONTH: &str = "--month 2027-01";
@@ -30,6 +32,16 @@ struct Dispute {
 #[test]
 fn the_guide_proves_the_order_from_the_archive() {
     let _turn = turn::take();
+    prove_from_the_archive();
+}
+
+#[test]
+#[ignore = "needs root, debootstrap and iproute2"]
+fn the_guide_works_on_installed_nodes() {
+    debian::story("manual::dispute::the_guide_works_on_installed_nodes", prove_from_the_archive);
+}
+
+fn prove_from_the_archive() {
     let mut dispute = Dispute::new();
     let archive = dispute.set_up_the_archive();
     dispute.fall_out();
@@ -69,7 +81,7 @@ impl Dispute {
     fn new() -> Self {
         let acme = Machine::founder("acme");
         let globex = Machine::guest(&acme.invite("globex"), false);
-        let sections = read("docs/guides/dispute.md").split("\n## ").skip(1).map(str::to_owned).collect();
+        let sections = GUIDE.split("\n## ").skip(1).map(str::to_owned).collect();
         let mut dispute = Dispute { acme, globex, expert: Machine::default(), sections };
         dispute.follow("Agree on who is who");
         let cards: Value = serde_json::from_str(&dispute.acme.says("org card --json")).unwrap();
@@ -87,7 +99,7 @@ impl Dispute {
         fs::create_dir(&archive).unwrap();
         // A round each minute, as by default, would only make the test slow.
         fs::write(&config, fs::read_to_string(&config).unwrap() + &table + "interval.ms = 1000\n").unwrap();
-        self.globex.node().reload();
+        self.globex.hang_up();
         eventually("the archive is set up", LIMIT, || archive.join("genesis.json").exists().then_some(()));
         archive
     }

@@ -3,24 +3,28 @@
 //! There is a root file system for images, and machines that run it under systemd. Everything there runs in its own
 //! namespaces, so its changes to networks, mounts and processes disappear when it ends.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
+use std::{env, fs};
 
 use tempfile::TempDir;
 use waybill_compat_tests::command::Finished;
 use waybill_compat_tests::harness::{BackgroundProcess, Harness};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{binary, command, kcat};
+use waybill_compat_tests::{binary, command, installed, kcat, turn};
+
+use super::package::pack;
 
 /// Debian's mirror may be slow, and the root is made at a low priority.
 const DEBIAN_LIMIT: Duration = Duration::from_secs(1_800);
+/// How long a story may take on a machine.
+const STORY_LIMIT: Duration = Duration::from_secs(600);
 
 /// The first process joins a control group of its own, makes the root its own, and becomes systemd, which may change
-/// nothing of the kernel's settings.
+/// nothing of the kernel's settings. Mounts propagate to services, as they do on a real machine.
 const BOOT: &str = r#"
     mount -t cgroup2 cgroup2 "$1"
     mkdir "$1/$3"
@@ -36,7 +40,7 @@ const BOOT: &str = r#"
         mount -t sysfs -o ro sysfs sys
         mount -t cgroup2 cgroup2 sys/fs/cgroup
         mount -t tmpfs -o mode=755 run run
-        for device in null zero full random urandom tty; do
+        for device in null zero full random urandom tty fuse; do
             touch "dev/$device"
             mount --bind "/dev/$device" "dev/$device"
         done
@@ -44,13 +48,14 @@ const BOOT: &str = r#"
         mkdir before
         pivot_root . before
         umount -l /before
+        mount --make-rshared /
         exec env -i container=test PATH=/usr/sbin:/usr/bin /usr/lib/systemd/systemd' sh "$@""#;
 
 /// The version of Debian that all of this is.
 pub const RELEASE: &str = "trixie";
 
 /// A root of Debian as an archive, made on first use. It has systemd, and `adduser`, without which no service is
-/// installed. What else Waybill depends on is downloaded and not installed, so that apt can install it without a
+/// installed. What else Waybill and the stories depend on is downloaded and not installed, so that apt can install it without a
 /// network. It comes from the root's own sources, since this machine may run another release.
 pub fn root() -> &'static Path {
     static ROOT: OnceLock<PathBuf> = OnceLock::new();
@@ -61,14 +66,14 @@ pub fn root() -> &'static Path {
         command::require(&["dpkg-scanpackages", "--version"], "dpkg-dev");
         let folder = binary::target_directory().join("debian");
         fs::create_dir_all(&folder).expect("a folder in target/");
-        let archive = folder.join(format!("{RELEASE}-with-downloads.tar"));
+        let archive = folder.join(format!("{RELEASE}-with-rsync.tar"));
         if !archive.exists() {
             // In memory: packages are installed with a sync for each file. Without what slim images leave out as well.
             let script = r#"mount -t tmpfs debian "$1"
                 debootstrap --force-check-gpg --variant=minbase --include=adduser,systemd "$3" "$1"
                 mkdir "$1/downloads"
                 apt-get -o Dir="$1" update
-                (cd "$1/downloads" && apt-get -o Dir="$1" download ca-certificates openssl procps libproc2-0 libncursesw6 && dpkg-scanpackages . >Packages)
+                (cd "$1/downloads" && apt-get -o Dir="$1" download ca-certificates openssl procps libproc2-0 libncursesw6 rsync libpopt0 && dpkg-scanpackages . >Packages)
                 rm -rf "$1"/usr/share/doc "$1"/usr/share/man "$1"/usr/share/locale "$1"/var/cache/apt "$1"/var/lib/apt/lists/*
                 echo 'deb [trusted=yes] file:/downloads ./' >"$1/etc/apt/sources.list"
                 tar -C "$1" --one-file-system -cf "$2.part" .
@@ -80,6 +85,34 @@ pub fn root() -> &'static Path {
         }
         archive
     })
+}
+
+/// Runs a story as root on a machine that has the package, where each of its companies' nodes is
+/// [installed](installed::Service). `test` is the ignored test's name as `--exact` wants it.
+pub fn story(test: &str, story: impl FnOnce()) {
+    if installed::Service::is_wanted() {
+        return story();
+    }
+    let _turn = turn::take();
+    let machine = Machine::with_package();
+    // librdkafka resolves no address on a machine that has only the loopback. This one is reserved by RFC 5737.
+    machine.add_address("192.0.2.1");
+    let this_program = fs::read(env::current_exe().expect("a running program")).expect("a readable program");
+    let place = "/srv/target/debug";
+    machine.run_with(
+        &format!(
+            "mkdir -p {place}; touch {place}/.cargo-lock; install /dev/stdin {place}/stories; apt-get install -y rsync"
+        ),
+        &this_program,
+    );
+    // The services cannot see /tmp. Without a umask, they may use every folder that the story creates.
+    let seed = env::var("WAYBILL_SEED").map(|seed| format!("WAYBILL_SEED={seed}")).unwrap_or_default();
+    let variables = format!("{}=yes WAYBILL_BIN=/usr/bin/waybill TMPDIR=/srv {seed}", installed::VARIABLE);
+    let script = format!("umask 0; {variables} {place}/stories --ignored --exact {test} --nocapture");
+    let ended = command::run(&mut machine.enter(&script).expect("a running machine"), b"", STORY_LIMIT);
+    let printed = ended.expect_success(test).text();
+    print!("{printed}");
+    assert!(printed.contains("test result: ok. 1 passed"), "no test is called {test}");
 }
 
 /// What follows as arguments runs with processes and mounts of its own, which end with it. It ends with this process.
@@ -131,6 +164,22 @@ impl Machine {
             ["running", "degraded"].contains(&state.trim()).then_some(())
         });
         machine
+    }
+
+    /// Starts it, and installs the package of the binary under test.
+    pub fn with_package() -> Self {
+        static PACKAGE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+            let output = TempDir::new().expect("a temporary directory");
+            fs::read(&pack(output.path(), &["--no-image"], &[])[0]).expect("a package")
+        });
+        let machine = Machine::start();
+        machine.install(&PACKAGE);
+        machine
+    }
+
+    /// Installs a Debian package, or upgrades to it.
+    pub fn install(&self, package: &[u8]) {
+        self.run_with("cat >/tmp/waybill.deb; apt-get update; apt-get install -y /tmp/waybill.deb", package);
     }
 
     /// What this script of the shell prints, which root runs there. It must succeed.

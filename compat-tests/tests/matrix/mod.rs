@@ -20,6 +20,7 @@ mod results;
 mod round_trip;
 mod security;
 mod shared;
+mod shares;
 mod tools;
 
 use waybill_compat_tests::client::{CLIENTS, Client};

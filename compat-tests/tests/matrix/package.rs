@@ -43,8 +43,6 @@ const INSTANCES: &str = "
 /// The keys' secret as a credential of systemd, with the commands of the manual. The machine has no TPM and no disk, so
 /// systemd-creds chooses no key by itself.
 const ENCRYPT: &str = r#"
-    # As on a real machine. systemd mounts credentials in another namespace, from which they must propagate.
-    mount --make-shared /run
     mkdir -p /etc/credstore.encrypted /etc/systemd/system/waybill-node.service.d
     head -c 32 /dev/urandom | base64 | systemd-creds encrypt --with-key=host - /etc/credstore.encrypted/waybill
     waybill keys encrypt /etc/waybill --command 'systemd-creds decrypt /etc/credstore.encrypted/waybill'
@@ -60,8 +58,13 @@ const ENCRYPT: &str = r#"
 
 /// Has the script pack the binary under test, and returns the files that it has made.
 pub fn pack(output: &Path, options: &[&str], environment: &[(&str, &str)]) -> Vec<PathBuf> {
+    pack_binary(binary::waybill(), output, options, environment)
+}
+
+/// The same for another binary.
+pub fn pack_binary(binary: &Path, output: &Path, options: &[&str], environment: &[(&str, &str)]) -> Vec<PathBuf> {
     let mut script = command::build(SCRIPT);
-    script.arg("--fast").arg("--binary").arg(binary::waybill()).arg("--output").arg(output).args(options);
+    script.arg("--fast").arg("--binary").arg(binary).arg("--output").arg(output).args(options);
     script.env("CARGO_TARGET_DIR", binary::target_directory()).envs(environment.iter().copied());
     let made = command::run(&mut script, b"", PACK_LIMIT).expect_success("docker/package").text();
     made.lines().map(PathBuf::from).collect()
@@ -79,10 +82,7 @@ fn it_is_installed_and_upgraded_while_its_node_runs() {
         made
     });
     let machine = Machine::start();
-    let install = |version: usize| {
-        let package = fs::read(&packages[version][0]).expect("a package");
-        machine.run_with("cat >/tmp/waybill.deb; apt-get update; apt-get install -y /tmp/waybill.deb", &package);
-    };
+    let install = |version: usize| machine.install(&fs::read(&packages[version][0]).expect("a package"));
     install(0);
     expect_manual(&machine, "/usr", "vendor-completions");
     let state = "systemctl is-enabled waybill-node waybill-connector || systemctl is-active waybill-node || true";

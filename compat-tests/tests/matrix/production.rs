@@ -92,7 +92,9 @@ fn three_commands_give_a_secured_service_that_others_join_and_a_tutorials_node_m
     assert!(machine.refusal(swap).contains("does not belong to root"));
     machine.run("chown root /etc/waybill/node.toml");
     kcat(&["-P", "-t", "orders"], b"two books\n").expect_success("kcat sends");
-    let refusal = machine.refusal("mv /etc/waybill/keys/tls.crt.der /root; waybill install --dir /etc/waybill");
+    let refusal = machine.refusal(
+        "systemctl stop waybill-node; mv /etc/waybill/keys/tls.crt.der /root; waybill install --dir /etc/waybill",
+    );
     assert!(refusal.contains("waybill-node does not start") && refusal.contains("tls.crt.der"), "{refusal}");
 }
 
@@ -100,10 +102,7 @@ fn three_commands_give_a_secured_service_that_others_join_and_a_tutorials_node_m
 #[ignore = "needs root, debootstrap and iproute2"]
 fn the_installed_backups_refuse_a_missing_disk_try_again_and_follow_a_hidden_core() {
     let _turn = turn::take();
-    let output = TempDir::new().expect("a temporary directory");
-    let package = fs::read(&pack(output.path(), &["--no-image"], &[])[0]).expect("a package");
-    let machine = Machine::start();
-    machine.run_with("cat >/root/waybill.deb; apt-get update; apt-get install -y /root/waybill.deb", &package);
+    let machine = Machine::with_package();
     machine.run(
         "mkdir -p /mnt/backup /mnt/first /mnt/second
         mount -t tmpfs first /mnt/first; mount -t tmpfs second /mnt/second; mount --bind /mnt/first /mnt/backup

@@ -1,7 +1,6 @@
 //! Tests the receipt archive in a folder and in a bucket, as a clerk would use it.
 
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::Ordering;
 
@@ -15,7 +14,7 @@ use waybill_compat_tests::{alerts, binary, command, disk, http, turn};
 use waybill_test_servers::s3::{BUCKET, S3};
 
 use super::authority::Authority;
-use super::{files, has_signed, send, verified};
+use super::{content, files, has_signed, indexed, send, verified};
 
 const TWO: [(&str, &str); 2] = [("acme", "acme"), ("globex", "globex")];
 const AT_ONCE: (&str, &str) = ("file.delete.delay.ms", "0");
@@ -185,17 +184,4 @@ fn each_day_gets_a_time_stamp_and_an_authority_that_is_down_delays_only_that() {
             assert!(!authority.verifies(&checksums));
         }
     });
-}
-
-/// Waits for an index with this text in it or in its name, and returns its receipt.
-fn indexed(archive: &Path, text: &str) -> PathBuf {
-    let has_it = |index: &PathBuf| format!("{}{}", index.display(), fs::read_to_string(index).unwrap()).contains(text);
-    let index =
-        eventually(&format!("an index has {text:?}"), LIMIT, || files(archive, "csv").into_iter().rfind(has_it));
-    index.with_extension("receipt")
-}
-
-/// No two chunks are equal, since the period is a prime.
-fn content(size: usize) -> Vec<u8> {
-    (0..size).map(|at| (at % 251) as u8).collect()
 }

@@ -5,41 +5,61 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use waybill_compat_tests::command::{self, Finished};
 use waybill_compat_tests::wait::LIMIT;
 
 const CONFIG: &str = "[tsa]\ndefault_tsa = test\n[test]\nserial = serial\nsigner_cert = signer.pem\nsigner_key = signer.key\n\
-                      signer_digest = sha256\ndefault_policy = 1.2.3.4.1\ndigests = sha256\n";
+                      signer_digest = sha256\ndefault_policy = 1.2.3.4.1\ndigests = sha256\nclock_precision_digits = 3\n";
 
 pub struct Authority {
     dir: PathBuf,
     listener: TcpListener,
     pub is_down: AtomicBool,
+    asked_at: Mutex<Vec<Instant>>,
 }
 
 impl Authority {
-    /// With a root, and a signer that it has certified.
+    /// With a root, an intermediate CA and a signer, all valid for two days. It sends only the signer's certificate.
     pub fn new(dir: &Path) -> Self {
         fs::create_dir(dir).unwrap();
         fs::write(dir.join("tsa.cnf"), CONFIG).unwrap();
         fs::write(dir.join("serial"), "01\n").unwrap();
         let new = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2";
-        let signer = "-CA root.pem -CAkey root.key -addext extendedKeyUsage=critical,timeStamping -addext basicConstraints=CA:false";
+        let signer = "-CA middle.pem -CAkey middle.key -addext extendedKeyUsage=critical,timeStamping -addext basicConstraints=CA:false";
         openssl(dir, &format!("{new} -subj /CN=root -keyout root.key -out root.pem")).expect_success("the root");
+        openssl(
+            dir,
+            &format!("{new} -subj /CN=middle -keyout middle.key -out middle.pem -CA root.pem -CAkey root.key"),
+        )
+        .expect_success("the intermediate CA");
         openssl(dir, &format!("{new} -subj /CN=signer -keyout signer.key -out signer.pem {signer}"))
             .expect_success("the signer");
         Authority {
             dir: dir.to_owned(),
             listener: TcpListener::bind("127.0.0.1:0").unwrap(),
             is_down: AtomicBool::new(false),
+            asked_at: Mutex::default(),
         }
     }
 
     pub fn url(&self) -> String {
         format!("http://{}/tsr", self.listener.local_addr().unwrap())
+    }
+
+    /// The file of `root`, `middle` or `signer`.
+    pub fn certificate(&self, name: &str) -> PathBuf {
+        self.dir.join(name).with_extension("pem")
+    }
+
+    /// The time between the last two requests.
+    pub fn last_pause(&self) -> Duration {
+        let [earlier, later] = *self.asked_at.lock().unwrap().last_chunk().expect("two requests");
+        later - earlier
     }
 
     /// Answers while `story` runs.
@@ -64,9 +84,12 @@ impl Authority {
     pub fn verifies(&self, checksums: &Path) -> bool {
         let data = checksums.display();
         let stamp = checksums.with_extension("tsr");
-        openssl(&self.dir, &format!("ts -verify -data {data} -in {} -CAfile root.pem", stamp.display()))
-            .status
-            .success()
+        openssl(
+            &self.dir,
+            &format!("ts -verify -data {data} -in {} -CAfile root.pem -untrusted middle.pem", stamp.display()),
+        )
+        .status
+        .success()
     }
 
     fn answer(&self, mut connection: TcpStream) {
@@ -78,6 +101,7 @@ impl Authority {
         let mut query =
             vec![0; head.iter().find_map(|line| line.strip_prefix("content-length: ")).unwrap().parse().unwrap()];
         request.read_exact(&mut query).unwrap();
+        self.asked_at.lock().unwrap().push(Instant::now());
         if self.is_down.load(Ordering::Relaxed) {
             return;
         }

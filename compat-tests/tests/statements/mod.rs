@@ -2,8 +2,10 @@
 
 mod archive;
 mod authority;
+mod lasting;
 mod monthly;
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -38,4 +40,17 @@ fn verified(receipt: &Path, genesis: &Path) -> String {
     let mut verify = Command::new(binary::waybill());
     verify.args(["receipt", "verify", "--json"]).arg(receipt).arg("--genesis").arg(genesis);
     command::run(&mut verify, b"", LIMIT).expect_success("verify").text()
+}
+
+/// Waits for an index with this text in it or in its name, and returns its receipt.
+fn indexed(archive: &Path, text: &str) -> PathBuf {
+    let has_it = |index: &PathBuf| format!("{}{}", index.display(), fs::read_to_string(index).unwrap()).contains(text);
+    let index =
+        eventually(&format!("an index has {text:?}"), LIMIT, || files(archive, "csv").into_iter().rfind(has_it));
+    index.with_extension("receipt")
+}
+
+/// No two chunks are equal, since the period is a prime.
+fn content(size: usize) -> Vec<u8> {
+    (0..size).map(|at| (at % 251) as u8).collect()
 }

@@ -1,6 +1,6 @@
 //! A backup's destination is a folder or a bucket of named files, each of which is replaced atomically.
 
-use crate::store::object::BucketAddress;
+use crate::store::object::{BucketAddress, Refusal};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use object_store::{ObjectStore, ObjectStoreExt};
@@ -9,6 +9,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use waybill_storage::files::{self, Readers};
 use waybill_tasks::spawn_blocking;
 
@@ -18,12 +19,13 @@ use waybill_tasks::spawn_blocking;
 pub struct Destination {
     address: String,
     medium: Medium,
+    keeps_versions: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Debug)]
 enum Medium {
     Folder(PathBuf),
-    Bucket(Arc<dyn ObjectStore>, object_store::path::Path),
+    Bucket(Arc<dyn ObjectStore>, object_store::path::Path, Box<BucketAddress>),
 }
 
 /// Why a destination cannot be used.
@@ -65,14 +67,19 @@ impl Destination {
         let medium = match address.split_once("://") {
             _ if address.is_empty() => return Err(DestinationError::Unnamed),
             Some((scheme, _)) if !scheme.contains('/') => {
-                let bucket = BucketAddress::new(address, environment).and_then(|bucket| bucket.connect());
-                let (store, prefix) = bucket.map_err(DestinationError::Address)?;
-                Medium::Bucket(store, prefix)
+                let bucket = BucketAddress::new(address, environment).map_err(DestinationError::Address)?;
+                let (store, prefix) = bucket.connect().map_err(DestinationError::Address)?;
+                Medium::Bucket(store, prefix, bucket.into())
             }
             _ if is_mistyped_bucket(address) => return Err(DestinationError::Address(MISTYPED_BUCKET.into())),
             _ => Medium::Folder(address.into()),
         };
-        Ok(Destination { address: address.trim_end_matches('/').to_owned(), medium })
+        Ok(Destination { address: address.trim_end_matches('/').to_owned(), medium, keeps_versions: Arc::default() })
+    }
+
+    /// Whether a write has shown that the bucket keeps the old versions of what is replaced or removed.
+    pub fn keeps_versions(&self) -> bool {
+        self.keeps_versions.load(Ordering::Relaxed)
     }
 
     /// Returns the folder, or `None` for a bucket.
@@ -87,10 +94,12 @@ impl Destination {
     pub async fn read(&self, name: &str) -> Result<Option<Bytes>, DestinationError> {
         let read = match &self.medium {
             Medium::Folder(dir) => on_disk(dir.join(name), |path| unless_absent(fs::read(path).map(Bytes::from))).await,
-            Medium::Bucket(store, prefix) => match async { store.get(&key(prefix, name)).await?.bytes().await }.await {
-                Err(object_store::Error::NotFound { .. }) => Ok(None),
-                read => read.map(Some).map_err(io::Error::other),
-            },
+            Medium::Bucket(store, prefix, _) => {
+                match async { store.get(&key(prefix, name)).await?.bytes().await }.await {
+                    Err(object_store::Error::NotFound { .. }) => Ok(None),
+                    read => read.map(Some).map_err(unread),
+                }
+            }
         };
         read.map_err(|reason| self.failed(name, "read", reason))
     }
@@ -109,8 +118,9 @@ impl Destination {
                 };
                 on_disk(dir.join(name), write).await
             }
-            Medium::Bucket(store, prefix) => {
-                store.put(&key(prefix, name), bytes.into()).await.map(drop).map_err(io::Error::other)
+            Medium::Bucket(store, prefix, address) => {
+                let written = store.put(&key(prefix, name), bytes.into()).await.map_err(io::Error::other);
+                written.map(|written| self.keeps_versions.store(address.keeps_versions(&written), Ordering::Relaxed))
             }
         };
         written.map_err(|reason| self.failed(name, "written", reason))
@@ -120,7 +130,7 @@ impl Destination {
     pub async fn remove(&self, name: &str) -> Result<(), DestinationError> {
         let removed = match &self.medium {
             Medium::Folder(dir) => on_disk(dir.join(name), |path| unless_absent(fs::remove_file(path))).await.map(drop),
-            Medium::Bucket(store, prefix) => match store.delete(&key(prefix, name)).await {
+            Medium::Bucket(store, prefix, _) => match store.delete(&key(prefix, name)).await {
                 Err(object_store::Error::NotFound { .. }) => Ok(()),
                 removed => removed.map_err(io::Error::other),
             },
@@ -142,7 +152,7 @@ impl Destination {
                 };
                 on_disk(dir.join(directory), list).await
             }
-            Medium::Bucket(store, prefix) => {
+            Medium::Bucket(store, prefix, _) => {
                 let objects = store.list(Some(&key(prefix, directory)));
                 let sizes = objects.map_ok(|it| (it.location.filename().unwrap_or_default().to_owned(), it.size));
                 sizes.try_collect().await.map_err(io::Error::other)
@@ -153,6 +163,16 @@ impl Destination {
 
     fn failed(&self, name: &str, action: &'static str, reason: io::Error) -> DestinationError {
         DestinationError::Failed { path: format!("{self}/{name}"), action, reason }
+    }
+}
+
+fn unread(error: object_store::Error) -> io::Error {
+    match Refusal::of(&error).filter(Refusal::is_offline) {
+        Some(refusal) => io::Error::other(format!(
+            "it is in an offline tier ({refusal}). Restore the backup's objects in the bucket, or choose a new prefix, and \
+             let no lifecycle rule move them"
+        )),
+        None => io::Error::other(error),
     }
 }
 

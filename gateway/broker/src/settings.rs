@@ -104,6 +104,11 @@ pub struct Weakness {
     pub remedy: String,
 }
 
+impl Weakness {
+    /// The kind for `evidence.retention` without a receipt archive. Only a running node knows whether another has one.
+    pub const UNARCHIVED_EVIDENCE: &str = "unarchived-evidence";
+}
+
 impl Settings {
     /// Kafka's defaults, where Kafka has the setting.
     pub fn new(listeners: Vec<Arc<Listener>>) -> Self {

@@ -65,11 +65,13 @@ mod system;
 #[doc(hidden)]
 pub use receipts::fuzzing;
 
-pub use medium::Medium;
+pub use medium::{Medium, is_folder_marker};
 pub use patterns::{Patterns, TRIGGER_METADATA, split_extension, stems_of};
+pub use receipts::check_authorities;
 pub use root::{Place, Root, TEMPORARY_PREFIX, check_name};
 pub use running::Folders;
 pub use settings::{
     AfterDelivery, OnExisting, Permissions, ReceiptArchiveSettings, Settings, SinkSettings, SourceSettings,
+    TimeStampSettings,
 };
 pub use system::group_id;

@@ -4,6 +4,8 @@ use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use waybill_storage::mount_table::{self, Mount};
 
 /// Fails unless something is mounted at this path.
 pub(crate) fn require(point: &Path) -> io::Result<()> {
@@ -14,6 +16,27 @@ pub(crate) fn require(point: &Path) -> io::Result<()> {
     Err(io::Error::other(format!(
         "nothing is mounted at {point}: mount it, or set `mount` to where the folder's disk is"
     )))
+}
+
+/// Fails if systemd has put a private or an inaccessible folder above this path, for this process alone. Files that
+/// were written there would reach nobody, and would be deleted when the service stops.
+pub(crate) fn require_shared(path: &Path) -> io::Result<()> {
+    static HIDDEN: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
+        // A process that a service's shell has started shares its folders with the programs beside it.
+        let is_service = std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|id| id == std::process::id().to_string());
+        let covers = mount_table::mounts().into_iter().filter(|mount| is_service && is_cover(mount));
+        covers.map(|mount| mount.point).collect()
+    });
+    HIDDEN.iter().find(|hidden| path.starts_with(hidden)).map_or(Ok(()), |hidden| {
+        let hidden = hidden.display();
+        Err(io::Error::other(format!("the service cannot see the machine's {hidden}: choose a place such as /srv")))
+    })
+}
+
+/// Whether this is a mount of `PrivateTmp` or `ProtectHome`.
+fn is_cover(mount: &Mount) -> bool {
+    let root = mount.root.to_string_lossy();
+    root.contains("/systemd-private-") || root.contains("/systemd/inaccessible/")
 }
 
 /// Whether something is mounted at this path, including a bind mount within one file system.

@@ -2,6 +2,7 @@
 
 use crate::medium::Medium;
 use crate::patterns::Patterns;
+use rustls::pki_types::CertificateDer;
 use std::path::PathBuf;
 use std::time::Duration;
 use waybill_transport::http::client::Url;
@@ -37,9 +38,18 @@ pub struct ReceiptArchiveSettings {
     pub interval: Duration,
     /// A mount point at which something must be mounted before the archive is written.
     pub mount: Option<PathBuf>,
-    /// The address of the time-stamping authority. It may contain a password.
+    /// The authority that gives each day a time stamp, if there is one.
     #[debug(skip)]
-    pub authority: Option<Url>,
+    pub time_stamps: Option<TimeStampSettings>,
+}
+
+/// A time-stamping authority.
+#[derive(Clone, PartialEq)]
+pub struct TimeStampSettings {
+    /// The authority's address, which may contain a password.
+    pub url: Url,
+    /// The authority's roots and intermediate CAs. Without any, its signatures are not checked.
+    pub authorities: Vec<CertificateDer<'static>>,
 }
 
 impl ReceiptArchiveSettings {
@@ -56,8 +66,8 @@ pub struct SourceSettings {
     pub topic: String,
     /// Where the originals are.
     pub medium: Medium,
-    /// How long a file must stay unchanged before it is sent.
-    pub settle: Duration,
+    /// How long a file must stay unchanged before it is sent. Without a value, that depends on its file system.
+    pub settle: Option<Duration>,
     /// The pause between two scans, unless the system reports a change.
     pub scan_every: Duration,
     /// What happens to an original after its delivery.

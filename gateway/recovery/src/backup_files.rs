@@ -137,6 +137,11 @@ impl BackupFiles {
         Ok(BackupFiles { destination: Destination::new(address, &|name| std::env::var(name).ok())?, predecessor })
     }
 
+    /// Whether a write has shown that the bucket keeps old versions, and thus erased records.
+    pub fn keeps_versions(&self) -> bool {
+        self.destination.keeps_versions()
+    }
+
     /// Returns the folder, or `None` for a bucket.
     pub fn folder(&self) -> Option<&std::path::Path> {
         self.destination.folder()

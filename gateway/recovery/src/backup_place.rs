@@ -74,7 +74,7 @@ pub(super) fn resolve(folder: &Path) -> io::Result<PathBuf> {
 }
 
 /// Returns the topmost folder that is on the same file system as `folder`. Unlike the list of mounts, that is the same
-/// in a shell and in a systemd unit, which mounts each writable folder on itself.
+/// in a shell and in a systemd unit that mounts the folder on itself, as those of release 0.4 do.
 pub(super) fn mount_of(folder: &Path) -> io::Result<String> {
     let folder = resolve(folder)?;
     let mut top: Option<(&Path, u64)> = None;

@@ -13,8 +13,8 @@ use waybill_node::backup::{Ended, Frame, Outcome};
 use waybill_node::health::some_of;
 use waybill_recovery::{BackupError, BackupFiles, Remembered, Updated};
 use waybill_setup::config::ProcessConfig;
+use waybill_setup::directory::account::Account;
 use waybill_setup::directory::become_owner;
-use waybill_setup::directory::service::Account;
 use waybill_types::calendar::utc;
 use waybill_types::plural::{agreeing, count};
 
@@ -149,6 +149,11 @@ async fn copy(
     let backed_up = BackedUp { time_ms, destination, mount: checked.mount, system_height, lacking: summary };
     if let Err(error) = send(node, &backed_up).await {
         complain(&format!("warning: `waybill status` will not know of this backup: {error}"));
+    }
+    if backup_files.keeps_versions() {
+        complain(&format!(
+            "warning: {backup_files} keeps old versions, so erased records stay there until a lifecycle rule expires those"
+        ));
     }
     lacking.iter().for_each(|lacking| complain(lacking));
     for address in &predecessors {

@@ -1,19 +1,24 @@
 //! `waybill install` turns a node's directory into a secured systemd service with a daily backup.
 //!
-//! Each step can be repeated, so the command can simply be run again after a failure.
+//! Each step can be repeated, so the command can simply be run again after a failure. A node that runs is stopped only
+//! once all checks have passed, and gets its earlier settings back if it does not start with the new ones.
 
 use super::output::{complain, path};
 use super::{CliError, DirArgument, Output, secure};
 use serde_json::json;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 use waybill_broker::settings::Review;
 use waybill_recovery::BackupFiles;
 use waybill_setup::config::Purpose;
+use waybill_setup::directory::account::Account;
+use waybill_setup::directory::fallback::Fallback;
 use waybill_setup::directory::moving::Move;
+use waybill_setup::directory::node_units::{UpdatedUnits, update_units};
 use waybill_setup::directory::securing::Securing;
-use waybill_setup::directory::service::{Account, Service, service_name};
+use waybill_setup::directory::service::{Service, service_name};
 use waybill_setup::directory::{NodeDir, SetupError};
+use waybill_storage::mount_table::resolve_locally;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -27,6 +32,10 @@ pub(super) struct Arguments {
     /// /var/lib/waybill-NAME.
     #[arg(long, value_parser = service_name)]
     name: Option<String>,
+    /// Only rewrite the units that an earlier release has installed on this machine. The Debian package does that when
+    /// it is upgraded. The nodes use them from their next start on.
+    #[arg(long, conflicts_with_all = ["backup", "no_backup", "name", "Securing", "DirArgument"])]
+    update_units: bool,
     #[command(flatten)]
     securing: Securing,
     #[command(flatten)]
@@ -34,6 +43,9 @@ pub(super) struct Arguments {
 }
 
 pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
+    if arguments.update_units {
+        return update(out);
+    }
     let mut dir = arguments.dir.find("the node")?;
     let service = match (&arguments.name, Service::of(&dir)) {
         (None, Some(service)) => service,
@@ -47,35 +59,40 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
         dir = NodeDir::new(service.dir());
     }
     let destination = arguments.destination(&service)?;
-    arguments.check(&dir, &service, destination.as_deref())?;
-
-    let secured = arguments.securing.apply(&dir, service.is_set_up())?;
-    // Plan the move again, because securing the node has added files to the directory.
-    let planned = Move::plan(&dir, &service.dir(), &service.data_dir())?;
-    let data = planned.data_dir().to_owned();
-    let outside = planned.outside.clone();
-    let has_moved = planned.moves_files();
-    service.stop()?;
-    let dir = planned.run()?;
-    dir.update_administrator(None)?;
-    dir.remember();
-    for named in service.set_up(account, &data, &outside)? {
-        let setting = named.setting;
+    let planned = arguments.check(&dir, &service, destination.as_deref())?;
+    // The service of a directory that has yet to move cannot be running this node.
+    let is_running = !planned.moves_files() && service.is_running()?;
+    if is_running {
+        arguments.check_restart(&dir, &service, account, &planned)?;
+    }
+    if let Some(folder) = destination.as_deref().map(Path::new).filter(|folder| folder.is_absolute()) {
+        account.give_backup_folder(folder, BackupFiles::are_in(folder)).map_err(|error| {
+            let folder = folder.display();
+            let remedy = "Mount its disk, or let the user waybill write there. Nothing was changed";
+            SetupError::Refused(format!("{folder} cannot take backups: {error}. {remedy}"))
+        })?;
+    }
+    for named in Service::unusable(account, &planned.outside) {
+        let setting = &named.setting;
         let path = named.path.display();
         complain(&format!("warning: the user waybill cannot use {path}, which {setting} names: give it access"));
     }
-    out.fields(json!({ "service": service.unit(), "data_dir": path(&data), "backup": destination }));
-    if has_moved {
-        say!(out, "The node has moved to {dir}, and its data is in {}.", data.display());
-    }
 
-    if arguments.no_backup {
-        service.end_backups()?;
+    let fallback = is_running.then(|| Fallback::prepare(&service)).transpose()?;
+    let secured = arguments.securing.apply(&dir, service.is_set_up())?;
+    let started = restart(&dir, &service, account, out);
+    let dir = NodeDir::new(service.dir());
+    let started = match (started, fallback) {
+        (Err(error), Some(fallback)) => return Err(go_back(fallback, account, error)),
+        (started, _) => started,
+    };
+    let finished = started.and_then(|started| arguments.finish(&service, destination.as_deref(), &started, out));
+    // Show the password even if the service has failed to start.
+    if dir.config().exists() {
+        secure::tell(&dir, &secured, out);
     }
-    // Show the password even if the service fails to start.
-    let started = start(&service, account, destination.as_deref(), &data, out);
-    secure::tell(&dir, &secured, out);
-    started?;
+    finished?;
+    service.private_mounts_warning()?.inspect(|warning| complain(&format!("warning: {warning}")));
     if dir.has_pending_password() {
         complain("warning: the new password works only once most of your nodes run. Until then, an earlier one does");
     }
@@ -85,39 +102,84 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     Ok(())
 }
 
-fn start(
-    service: &Service,
-    account: Account,
-    destination: Option<&str>,
-    data: &Path,
-    out: &Output,
-) -> Result<(), SetupError> {
-    if let Some(destination) = destination {
-        service.set_up_backup(account, destination, data, BackupFiles::are_in(Path::new(destination)))?;
+fn update(out: &Output) -> Result<(), CliError> {
+    let UpdatedUnits { units, warnings } = update_units()?;
+    units.iter().for_each(|unit| say!(out, "The units of {unit} are up to date, from its next start on."));
+    warnings.iter().for_each(|warning| complain(&format!("warning: {warning}")));
+    out.fields(json!({ "services": units, "warnings": warnings }));
+    Ok(())
+}
+
+/// A service that has started.
+struct Started {
+    data: PathBuf,
+    /// False if it still waits for other nodes.
+    is_ready: bool,
+}
+
+/// Stops the service, gives it the node, and starts it.
+fn restart(dir: &NodeDir, service: &Service, account: Account, out: &Output) -> Result<Started, SetupError> {
+    // Plan the move again, because securing the node has added files to the directory.
+    let planned = Move::plan(dir, &service.dir(), &service.data_dir())?;
+    let data = planned.data_dir().to_owned();
+    let outside = planned.outside.clone();
+    let has_moved = planned.moves_files();
+    service.stop()?;
+    let dir = planned.run()?;
+    dir.update_administrator(None)?;
+    dir.remember();
+    service.set_up(account, &data, &outside)?;
+    if has_moved {
+        say!(out, "The node has moved to {dir}, and its data is in {}.", data.display());
     }
+
     let unit = service.unit();
     let is_ready = service.start()?;
-    out.fields(json!({ "ready": is_ready }));
+    out.fields(json!({ "service": unit, "data_dir": path(&data), "ready": is_ready }));
     match is_ready {
         true => say!(out, "The service {unit} runs, and starts with the machine."),
         false => {
             say!(out, "The service {unit} has started, and waits for other nodes. `waybill status` says for which.")
         }
     }
-    let Some(destination) = destination else { return Ok(()) };
-    if is_ready {
-        service.back_up()?;
-    }
-    let first = if is_ready { " The first is there." } else { "" };
-    say!(out, "{}.timer takes a backup into {destination} every night.{first}", service.backup_unit());
-    let disk = |path: &Path| path.metadata().map(|found| found.dev()).ok();
-    if disk(Path::new(destination)).is_some_and(|device| Some(device) == disk(data)) {
-        complain(&format!("warning: {destination} is on the same disk as the data, and would be lost with it"));
-    }
-    Ok(())
+    Ok(Started { data, is_ready })
+}
+
+/// Starts the node with its earlier settings after a failure, and returns the error that says so.
+fn go_back(fallback: Fallback, account: Account, error: SetupError) -> CliError {
+    let outcome = match fallback.go_back(account) {
+        Ok(()) => "The node runs again with the settings that it had before this command".into(),
+        Err(again) => format!("The node's earlier settings are back, but it does not run with those either: {again}"),
+    };
+    SetupError::Refused(format!("{error}\n{outcome}")).into()
 }
 
 impl Arguments {
+    /// Sets up, updates or ends the backups of a service that has started.
+    fn finish(
+        &self,
+        service: &Service,
+        destination: Option<&str>,
+        Started { data, is_ready }: &Started,
+        out: &Output,
+    ) -> Result<(), SetupError> {
+        out.fields(json!({ "backup": destination }));
+        let Some(destination) = destination else {
+            return if self.no_backup { service.end_backups() } else { service.update_backup_units() };
+        };
+        service.set_up_backup(destination)?;
+        if *is_ready {
+            service.back_up()?;
+        }
+        let first = if *is_ready { " The first is there." } else { "" };
+        say!(out, "{}.timer takes a backup into {destination} every night.{first}", service.backup_unit());
+        let disk = |path: &Path| path.metadata().map(|found| found.dev()).ok();
+        if disk(Path::new(destination)).is_some_and(|device| Some(device) == disk(data)) {
+            complain(&format!("warning: {destination} is on the same disk as the data, and would be lost with it"));
+        }
+        Ok(())
+    }
+
     /// Returns the backup's destination: a bucket, or a folder's absolute path. Returns `None` if this run sets up no
     /// backup.
     fn destination(&self, service: &Service) -> Result<Option<String>, CliError> {
@@ -133,20 +195,21 @@ impl Arguments {
             return Ok(Some(given.clone()));
         }
         let folder = std::path::absolute(given).map_err(|error| CliError::file(given.as_ref(), error))?;
+        // The checks and the units need to know where `..` leads.
+        let goes_up = folder.components().any(|part| part == Component::ParentDir);
+        let folder = if goes_up { resolve_locally(&folder) } else { folder };
         Ok(Some(folder.to_string_lossy().into_owned()))
     }
 
     /// Runs all checks that are possible before anything is changed.
-    fn check(&self, dir: &NodeDir, service: &Service, destination: Option<&str>) -> Result<(), CliError> {
+    fn check(&self, dir: &NodeDir, service: &Service, destination: Option<&str>) -> Result<Move, CliError> {
         dir.check_finished()?;
         service.check_configuration(dir)?;
         let planned = Move::plan(dir, &service.dir(), &service.data_dir())?;
         planned.check_stopped()?;
+        service.check_data_dir(planned.data_dir())?;
         let real = dir.path().canonicalize().map_err(|error| CliError::file(dir.path(), error))?;
-        let given = [("--keystore", &self.securing.keystore), ("--key", &self.securing.key)];
-        let given =
-            given.into_iter().filter_map(|(flag, file)| Some((flag, std::path::absolute(file.as_ref()?).ok()?)));
-        let given: Vec<_> = given.filter(|(_, file)| !file.starts_with(&real)).collect();
+        let given = Vec::from_iter(self.given_files().filter(|(_, file)| !file.starts_with(&real)));
         // `root.dir` is exempt: a root that the service cannot see simply counts as offline.
         let needed =
             planned.outside.iter().filter(|named| named.purpose != Purpose::Mount && named.setting != "root.dir");
@@ -158,7 +221,37 @@ impl Arguments {
             Some(destination) => {
                 Err(CliError::Usage(format!("{destination} would be lost with the node: choose another disk")))
             }
-            None => Ok(()),
+            None => Ok(planned),
         }
+    }
+
+    /// Fails if the node, which runs, would not start again.
+    fn check_restart(
+        &self,
+        dir: &NodeDir,
+        service: &Service,
+        account: Account,
+        planned: &Move,
+    ) -> Result<(), CliError> {
+        let refused = |reason: String| {
+            let unit = service.unit();
+            SetupError::Refused(format!("{reason}\n{unit} would not start again, so it was left running as it is"))
+        };
+        dir.load()?.prepare().map_err(|mistakes| refused(mistakes.to_string()))?;
+        let files = planned.outside.iter().filter(|named| named.purpose == Purpose::File && named.path.exists());
+        let files = files.map(|named| (named.setting.as_str(), named.path.clone())).chain(self.given_files());
+        // The service is about to get all files in its own directory.
+        for (what, file) in files.filter(|(_, file)| !file.starts_with(service.dir())) {
+            if !account.can_read(&file) {
+                Err(refused(format!("the user waybill cannot read {}, which {what} names", file.display())))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The files in the options that the service will read, each with its option.
+    fn given_files<'a>(&self) -> impl Iterator<Item = (&'a str, PathBuf)> {
+        let given = [("--keystore", &self.securing.keystore), ("--key", &self.securing.key)];
+        given.into_iter().filter_map(|(flag, file)| Some((flag, std::path::absolute(file.as_ref()?).ok()?)))
     }
 }

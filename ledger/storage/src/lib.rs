@@ -38,6 +38,7 @@
 //! | [`files`] | the atomic replacement of small files |
 //! | [`hint`] | the way to continue after an optional read has failed |
 //! | [`lock`] | locks that keep a second process out of a directory |
+//! | [`mount_table`] | the process's mounts, and resolving paths without asking a file server |
 //! | [`text_file`] | text files that people edit or send, however an editor saved them |
 //! | `vital` | threads whose panic aborts the process, and how they wait |
 //! | `simulation` | the hooks by which the simulator replaces those threads |
@@ -55,6 +56,7 @@ pub mod files;
 pub mod hint;
 pub mod journal;
 pub mod lock;
+pub mod mount_table;
 pub mod parity;
 #[cfg(feature = "simulation")]
 pub mod simulation;

@@ -7,7 +7,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
@@ -38,6 +38,18 @@ impl Importer {
             }
         });
         Importer { folder, stop, thread: Some(thread) }
+    }
+
+    /// Lets `replace` put a new disk below these importers, which have taken all files by then.
+    pub fn pause_all(importers: &[Importer], replace: impl FnOnce()) {
+        let mut folders =
+            Vec::from_iter(importers.iter().map(|it| it.folder.lock().expect("the importer has not failed")));
+        for folder in &mut folders {
+            folder.take_all();
+            folder.read_events();
+        }
+        replace();
+        folders.iter_mut().for_each(|folder| folder.events = watch(&folder.path));
     }
 
     /// Takes what is there now, and returns all that it has taken, in the order of appearance.
@@ -73,8 +85,7 @@ struct WatchedFolder {
 impl WatchedFolder {
     fn new(route: &Route, site: &Site) -> Self {
         let path = site.folder(route, "in");
-        let events = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).unwrap();
-        inotify::add_watch(&events, &path, WatchFlags::CREATE | WatchFlags::MOVE).unwrap();
+        let events = watch(&path);
         WatchedFolder {
             path,
             taken: site.folder(route, "taken"),
@@ -121,4 +132,10 @@ impl WatchedFolder {
             }
         }
     }
+}
+
+fn watch(folder: &Path) -> OwnedFd {
+    let events = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).unwrap();
+    inotify::add_watch(&events, folder, WatchFlags::CREATE | WatchFlags::MOVE).unwrap();
+    events
 }

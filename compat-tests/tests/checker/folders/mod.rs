@@ -27,6 +27,7 @@ use waybill_compat_tests::internet;
 use waybill_compat_tests::share::Mount;
 
 use super::Report;
+use crate::matrix::debian;
 
 #[test]
 #[ignore = "needs rsync, iproute2, and root or user namespaces"]
@@ -38,6 +39,13 @@ fn files_arrive_whole_once_and_in_order_on_a_local_disk() {
 #[ignore = "needs sshfs, openssh-sftp-server, rsync, iproute2, and root or user namespaces"]
 fn files_arrive_whole_once_and_in_order_on_sshfs() {
     check("files_arrive_whole_once_and_in_order_on_sshfs", Mount::Sshfs, &[1]);
+}
+
+#[test]
+#[ignore = "needs root, debootstrap and iproute2"]
+fn files_arrive_whole_once_and_in_order_on_installed_nodes() {
+    let test = "checker::folders::files_arrive_whole_once_and_in_order_on_installed_nodes";
+    debian::story(test, || run_rounds(Mount::Local, &[10]));
 }
 
 mod full_run {
@@ -56,14 +64,16 @@ mod full_run {
     }
 }
 
-/// Runs a round for each of the seeds, or only for `WAYBILL_SEED`.
 fn check(test: &str, mount: Mount, seeds: &[u64]) {
+    internet::story(&format!("checker::folders::{test}"), |_| run_rounds(mount, seeds));
+}
+
+/// Runs a round for each of the seeds, or only for `WAYBILL_SEED`.
+fn run_rounds(mount: Mount, seeds: &[u64]) {
     let seeds = env::var("WAYBILL_SEED").map_or(seeds.to_vec(), |seed| vec![seed.parse().expect("a whole number")]);
-    internet::story(&format!("checker::folders::{test}"), |_| {
-        let mut report = Report::default();
-        for seed in seeds {
-            round::run(seed, mount, &mut report);
-        }
-        report.expect_no_findings();
-    });
+    let mut report = Report::default();
+    for seed in seeds {
+        round::run(seed, mount, &mut report);
+    }
+    report.expect_no_findings();
 }

@@ -45,6 +45,8 @@ pub enum Fault {
     UnmountedSink {
         restarts: bool,
     },
+    /// Another file system with the same files takes the place of the sink's share, while the node runs.
+    ReplacedSink,
     /// The share breaks off and comes back after each of these times, and every other time the node has just been
     /// killed and started.
     UnsteadySink([Duration; 12]),
@@ -116,7 +118,7 @@ impl Route {
             Fault::None if self.writes_at_server => Some(Habit::PausedExport),
             Fault::None if self.removes_originals() => Some(Habit::DropAgain),
             Fault::AbsentPartner if !self.removes_originals() => Some(Habit::Daily),
-            Fault::UnsteadySink(_) => Some(Habit::Stream),
+            Fault::UnsteadySink(_) | Fault::ReplacedSink => Some(Habit::Stream),
             Fault::FullSink | Fault::UnmountedSink { .. } => match self.sender {
                 Sender::Command => Some(Habit::SendAndRemove),
                 _ => Some(Habit::Single),
@@ -156,7 +158,7 @@ fn routes(random: &mut Random) -> Vec<Route> {
     routes.collect()
 }
 
-fn faults(random: &mut Random) -> [Fault; 8] {
+fn faults(random: &mut Random) -> [Fault; 9] {
     let mut faults = [
         Fault::None,
         Fault::KillSender([random.millis(500, 2000), random.millis(500, 2500)]),
@@ -164,6 +166,7 @@ fn faults(random: &mut Random) -> [Fault; 8] {
         Fault::AbsentPartner,
         Fault::FullSink,
         Fault::UnmountedSink { restarts: random.below(2) == 0 },
+        Fault::ReplacedSink,
         Fault::UnsteadySink(std::array::from_fn(|_| random.millis(0, 150))),
         Fault::UnsteadySource(std::array::from_fn(|_| random.millis(0, 900))),
     ];

@@ -39,7 +39,7 @@ pub fn run(seed: u64, mount: Mount, report: &mut Report) {
 
     for phase in &phases {
         println!("round {seed}, {:.0?}: {:?}, {:?}", started.elapsed(), phase.fault, phase.habits);
-        run_phase(phase, &mut writers, &acme, &globex);
+        run_phase(phase, &mut writers, &importers, &acme, &globex);
     }
 
     // Whatever a fault has made a node send again comes before these.
@@ -57,12 +57,18 @@ pub fn run(seed: u64, mount: Mount, report: &mut Report) {
     }
 }
 
-fn run_phase(phase: &Phase, writers: &mut [Writer], acme: &Site, globex: &Site) {
+fn run_phase(phase: &Phase, writers: &mut [Writer], importers: &[Importer], acme: &Site, globex: &Site) {
     match phase.fault {
         Fault::None => write(phase, writers, || ()),
         Fault::KillSender(pauses) => write(phase, writers, || kill_after(&pauses, acme)),
         Fault::KillPartner(pauses) => write(phase, writers, || kill_after(&pauses, globex)),
         Fault::UnsteadySink(pauses) => write(phase, writers, || break_off_after(&pauses, globex)),
+        Fault::ReplacedSink => write(phase, writers, || {
+            sleep(AT_WORK_AGAIN);
+            globex.share.unmount_when_idle();
+            Importer::pause_all(importers, || globex.share.disk.replace());
+            globex.share.mount();
+        }),
         Fault::UnsteadySource(pauses) => {
             write(phase, writers, || ());
             let at_sources = writers.iter_mut().filter(|writer| writer.route.sender != Sender::Command);

@@ -69,6 +69,6 @@ impl Site {
             }
             file.write_all(table(route, &self.share.mount_point).as_bytes()).unwrap();
         }
-        self.kill_and_start();
+        self.machine().hang_up();
     }
 }

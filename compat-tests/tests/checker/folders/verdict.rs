@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use waybill_checker::finding::{Finding, Kind};
 use waybill_checker::folders::Transfer;
+use waybill_compat_tests::disk;
 use waybill_compat_tests::wait::LIMIT;
-use waybill_compat_tests::{alerts, disk};
 
 use super::importer::Importer;
 use super::plan::Route;
@@ -76,7 +76,9 @@ impl Verdict {
 
 /// The failed checks, without the detector's alerts.
 fn alerts_of(site: &Site) -> Vec<Value> {
-    let mut alerts = alerts::list(&site.machine().http());
+    // The command has the token that an installed node asks for.
+    let listed = site.machine().run("alerts --json").expect_success("alerts").text();
+    let mut alerts = Vec::from_iter(listed.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()));
     alerts.retain(|alert| alert["kind"] != "unusual");
     alerts
 }

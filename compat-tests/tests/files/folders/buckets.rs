@@ -4,7 +4,7 @@
 
 use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::organisations::Organisations;
-use waybill_compat_tests::turn;
+use waybill_compat_tests::{alerts, turn};
 use waybill_test_servers::s3::{BUCKET, Fault, S3};
 
 use super::{MIB, Story, TWO, content};
@@ -58,6 +58,41 @@ fn objects_go_from_bucket_to_bucket_also_after_either_has_failed() {
     story.has(theirs.join("in/März/50% #1"), &large[..=MIB]);
     assert_eq!(["files_sent_total", "files_dropped_total withdrawn"].map(|it| story.metric("acme", it)), [0, 0]);
     assert_eq!(servers[1].objects("in").len(), 3);
+}
+
+#[test]
+fn odd_keys_and_the_markers_of_folders_hold_up_nothing_and_a_sinks_bucket_may_be_locked() {
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
+    let mut story = Story::new(&organisations);
+    let servers = [S3::start(), S3::start()];
+    let [ours, theirs] = servers.each_ref().map(|server| server.root().join(BUCKET));
+    for (key, size) in [("out/", 0), ("out/2026/", 0), ("out/empty//", 0), ("out/2026//b.csv", 1), ("out/../c", 1)] {
+        servers[0].list_also(key, size);
+    }
+    servers[1].lock();
+    story.put(ours.join("out/2026/a.csv"), "a");
+    let source = format!("[[source]]\ntopic = 'scans'\npath = 's3://{BUCKET}/out'\nsettle.ms = 50\nscan.ms = 100");
+    organisations.configure("acme", &source);
+    organisations.configure("globex", &format!("[[sink]]\ntopic = 'scans'\npath = 's3://{BUCKET}/in'"));
+    story.sink("globex", "scans", "in");
+    for ((name, _), server) in TWO.iter().zip(&servers) {
+        let variables = server.variables();
+        story.nodes.push(organisations.spawn_with(name, &variables.each_ref().map(|(name, it)| (*name, it.as_str()))));
+    }
+    story.nodes.iter().for_each(Process::wait_until_ready);
+    story.has(theirs.join("in/2026/a.csv"), "a");
+    story.logs("acme", "scans", "2026//b.csv", "refused", "a part that is empty");
+    let log = story.file("acme", "log scans").text();
+    assert!(!log.contains("empty/") && !log.contains("2026 ") && !log.contains("2026/ "), "{log}");
+
+    // pyarrow writes such a marker through the S3 endpoint before it writes a folder's files.
+    story.deliver("scans", "2027/", "");
+    story.deliver("scans", "2027/b.csv", "b");
+    story.has(theirs.join("in/2027/b.csv"), "b");
+    story.has("in/2027/b.csv", "b");
+    story.logs("globex", "scans", "2027/", "skipped", "it only marks a folder");
+    assert!(alerts::list(&organisations.http("globex")).iter().all(|alert| alert["kind"] != "sink-refused"));
 }
 
 #[test]

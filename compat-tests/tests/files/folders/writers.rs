@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
+use std::time::{Duration, Instant};
 
 use waybill_compat_tests::organisations::Organisations;
+use waybill_compat_tests::share::{Mount, Share};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{alerts, turn};
+use waybill_compat_tests::{alerts, internet, turn};
 
 use super::{DELETE, MIB, Story, TWO, content};
 
@@ -54,6 +56,31 @@ fn an_open_file_holds_up_only_its_trigger_and_temporary_names_stay() {
     assert_eq!(fs::read_to_string(story.path("in/wages.csv")).unwrap(), "half, and the rest");
     let left = ".snapshot b.csv.filepart notes.txt odd\n.csv old";
     eventually("the delivered originals go", LIMIT, || (story.entries("out") == left).then_some(()));
+}
+
+#[test]
+#[ignore = "needs sshfs, openssh-sftp-server, iproute2, and root or user namespaces"]
+fn on_a_share_a_file_must_stay_unchanged_for_a_minute() {
+    internet::story("files::folders::writers::on_a_share_a_file_must_stay_unchanged_for_a_minute", |_| {
+        let organisations = Organisations::with_nodes(&TWO);
+        let mut story = Story::new(&organisations);
+        let share = Share::new(organisations.harness(), Mount::Sshfs, 8);
+        story.put("local/a.csv", "finished");
+        for topic in ["local", "share"] {
+            organisations.configure("acme", &format!("[[source]]\ntopic = '{topic}'\npath = '../{topic}'"));
+            story.sink("globex", topic, &format!("from-{topic}"));
+        }
+        story.start(&["acme", "globex"]);
+        story.put(share.server_path.join("a.csv"), "the half that the writer's machine has sent");
+        story.has("from-local/a.csv", "finished");
+        story.logs("acme", "share", "a.csv", "waiting", "a minute on a network share");
+
+        let finished_at = Instant::now();
+        story.put(share.server_path.join("a.csv"), "whole");
+        eventually("the file arrives", 2 * LIMIT, || story.path("from-share/a.csv").exists().then_some(()));
+        assert!(finished_at.elapsed() >= Duration::from_secs(60));
+        story.has("from-share/a.csv", "whole");
+    });
 }
 
 #[test]

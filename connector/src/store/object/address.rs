@@ -4,12 +4,12 @@
 //! own tools use ([`VARIABLES`]). If they give no credentials, the machine's or container's credentials are used.
 
 use super::requests::Clients;
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::list::PaginatedListStore;
 use object_store::path::Path;
-use object_store::{BackoffConfig, ClientOptions, ObjectStore, ObjectStoreScheme, RetryConfig};
+use object_store::{BackoffConfig, ClientOptions, ObjectStore, ObjectStoreScheme, PutResult, RetryConfig};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +63,9 @@ const VARIABLES: &[(Kind, &[(&str, &str)])] = &[
     ),
 ];
 
+/// The variable with which AWS's own tools are told to send no checksums, for servers that refuse them.
+const CHECKSUMS: &str = "AWS_REQUEST_CHECKSUM_CALCULATION";
+
 /// What the clients of all providers can do.
 pub trait BucketClient: ObjectStore + PaginatedListStore {}
 
@@ -86,6 +89,8 @@ pub struct BucketAddress {
     prefix: Path,
     /// The client's settings. Some are secret.
     settings: Vec<(&'static str, String)>,
+    /// False if the operator has switched checksums off with [`CHECKSUMS`].
+    allows_checksums: bool,
 }
 
 impl BucketAddress {
@@ -114,7 +119,8 @@ impl BucketAddress {
             value.map(|value| (*setting, value))
         };
         let settings = variables.filter_map(given).collect();
-        let address = BucketAddress { kind, url, prefix, settings };
+        let allows_checksums = !environment(CHECKSUMS).is_some_and(|it| it.eq_ignore_ascii_case("when_required"));
+        let address = BucketAddress { kind, url, prefix, settings, allows_checksums };
         if let Some(variable) = address.missing_variable() {
             return Err(format!("the environment has no {variable}"));
         }
@@ -124,7 +130,14 @@ impl BucketAddress {
 
     /// Whether a variable has a meaning for any provider.
     pub fn reads(variable: &str) -> bool {
-        VARIABLES.iter().flat_map(|(_, variables)| *variables).any(|(known, _)| *known == variable)
+        let mut settings = VARIABLES.iter().flat_map(|(_, variables)| *variables);
+        variable == CHECKSUMS || settings.any(|(known, _)| *known == variable)
+    }
+
+    /// Whether the answer to a write shows that the bucket keeps old versions, which an erasure cannot reach. Google
+    /// names a generation in every answer, so there we cannot tell.
+    pub fn keeps_versions(&self, written: &PutResult) -> bool {
+        self.kind != Kind::Google && written.version.as_deref().is_some_and(|version| version != "null")
     }
 
     /// Returns this address with `name` appended to its prefix.
@@ -132,13 +145,21 @@ impl BucketAddress {
         BucketAddress { prefix: self.prefix.clone().join(name), ..self.clone() }
     }
 
-    /// Builds the client, and returns it with the prefix. The error is a message for the operator.
+    /// Builds a client for payloads or backups, and returns it with the prefix. The error is for the operator.
+    ///
+    /// Its uploads have no checksums, so S3 refuses them in a bucket with an object lock. That is intended: nothing
+    /// could be erased there.
     pub fn connect(&self) -> Result<(Arc<dyn ObjectStore>, Path), String> {
-        self.connect_paginated().map(|(client, prefix)| (client as _, prefix))
+        self.build(false).map(|(client, prefix)| (client as _, prefix))
     }
 
-    /// Like `connect`, but returns a client that can also list objects page by page.
-    pub fn connect_paginated(&self) -> Result<(Arc<dyn BucketClient>, Path), String> {
+    /// Builds a client for a source, a sink or a receipt archive. It can list objects page by page, and write to a
+    /// bucket with an object lock.
+    pub fn connect_for_files(&self) -> Result<(Arc<dyn BucketClient>, Path), String> {
+        self.build(self.allows_checksums)
+    }
+
+    fn build(&self, sends_checksums: bool) -> Result<(Arc<dyn BucketClient>, Path), String> {
         let url = self.url.as_str();
         // Keep retries short: callers have their own timeouts and retries.
         let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };
@@ -151,6 +172,8 @@ impl BucketAddress {
             Kind::S3 => {
                 // Objects are deleted one at a time anyway, and some servers lack the bulk API.
                 let builder = AmazonS3Builder::new().with_disable_bulk_delete(true).with_http_connector(clients);
+                // The request's signature needs this hash anyway.
+                let builder = if sends_checksums { builder.with_checksum_algorithm(Checksum::SHA256) } else { builder };
                 let builder = builder.with_client_options(client).with_retry(retry).with_url(url);
                 let builder = self.known().fold(builder, |builder, (key, value)| builder.with_config(key, value));
                 builder.build().map(|store| Arc::new(store) as _)

@@ -7,6 +7,7 @@
 //! | `outbox/adopted` | in a dismissed node's part, the objects that are [adopted](super::adoption) and may be deleted |
 
 use super::ObjectOptions;
+use super::address::BucketAddress;
 use super::blocks::{BLOCK_BYTES, Blocks};
 use super::format::{self, FOOTER_BYTES, framed};
 use super::recent::Recent;
@@ -21,7 +22,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::ops::Range;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Once, OnceLock, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -47,6 +48,8 @@ const OTHER_CACHE_BYTES: usize = 2 << 20;
 /// One store's part of a bucket.
 #[derive(Debug)]
 pub(super) struct Bucket {
+    address: BucketAddress,
+    versions_warning: Once,
     objects: Arc<dyn ObjectStore>,
     /// The prefix of all nodes' parts.
     prefix: Path,
@@ -102,15 +105,33 @@ impl Bucket {
     /// The part of the bucket for a node's store `name`. Makes no requests. Needs a tokio runtime.
     pub fn new(name: &str, node: u32, options: &ObjectOptions) -> Result<Self, String> {
         let (objects, prefix) = options.address.connect()?;
-        Ok(Self::on(objects, prefix, name, node, options.cache_bytes_limit, options.late_write_limit))
+        Ok(Self::on(
+            options.address.clone(),
+            objects,
+            prefix,
+            name,
+            node,
+            options.cache_bytes_limit,
+            options.late_write_limit,
+        ))
     }
 
     /// The part of the bucket for another node's store of the same name.
     pub fn of_node(&self, node: u32) -> Self {
-        Self::on(self.objects.clone(), self.prefix.clone(), &self.name, node, OTHER_CACHE_BYTES, self.late_write_limit)
+        let address = self.address.clone();
+        Self::on(
+            address,
+            self.objects.clone(),
+            self.prefix.clone(),
+            &self.name,
+            node,
+            OTHER_CACHE_BYTES,
+            self.late_write_limit,
+        )
     }
 
     fn on(
+        address: BucketAddress,
         objects: Arc<dyn ObjectStore>,
         prefix: Path,
         name: &str,
@@ -119,6 +140,8 @@ impl Bucket {
         late_write_limit: Duration,
     ) -> Self {
         Bucket {
+            address,
+            versions_warning: Once::new(),
             objects,
             dir: prefix.clone().join(format!("node-{node}")).join(name),
             prefix,
@@ -263,7 +286,14 @@ impl Bucket {
 
     async fn put(&self, limit: Duration, path: &Path, payload: PutPayload) -> Result<(), StoreError> {
         let written = self.ask(limit, self.objects.put(path, payload)).await;
-        let written = written.and_then(|written| written.map(drop).ok_or_else(no_bucket));
+        let written = written.and_then(|written| written.ok_or_else(no_bucket)).map(|written| {
+            if self.address.keeps_versions(&written) {
+                self.versions_warning.call_once(|| {
+                    let bucket = &self.address;
+                    tracing::warn!(%bucket, "the bucket keeps old versions, which erasures cannot reach: have them expire");
+                });
+            }
+        });
         *self.failed_write.lock() = written.clone().err().map(|error| (Instant::now(), error));
         written
     }

@@ -26,6 +26,7 @@
 //! |---|---|
 //! | `address` | bucket, prefix, credentials |
 //! | `requests` | the bucket's HTTP clients, and the handling of redirects |
+//! | [`listing`], `refusal` | exact keys and error codes, for buckets that other programs use too |
 //! | `bucket` | object names and all requests |
 //! | `format` | the layout of an object |
 //! | `blocks` | the read cache |
@@ -40,11 +41,14 @@ mod blocks;
 mod bucket;
 mod format;
 pub(crate) mod inherited;
+pub mod listing;
 mod moving;
 mod recent;
+mod refusal;
 mod requests;
 
 pub use address::{BucketAddress, BucketClient};
+pub use refusal::Refusal;
 
 use super::disk::elsewhere::RemoteSegments;
 use super::disk::{DiskOptions, DiskStore, Located, Medium, OpenError, Place, TRAILER_BYTES, split};
@@ -391,6 +395,10 @@ impl Store for ObjectStore {
 
     fn check(&self) -> Pending<'_, Result<(), StoreError>> {
         Box::pin(async move { self.moving.disk.check().await.and(self.moving.bucket.check().await) })
+    }
+
+    fn destroys_in_bulk(&self) -> bool {
+        true
     }
 
     fn charges_for_reads(&self) -> bool {

@@ -2,9 +2,10 @@
 //! credentials.
 
 use super::bucket::WRITE_TIMEOUT;
+use super::listing::{ExactKeys, encode_keys};
 use futures_util::future::BoxFuture;
 use hyper::Method;
-use hyper::header::{HOST, HeaderName, LOCATION};
+use hyper::header::{CONTENT_LENGTH, HOST, HeaderName, LOCATION};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
@@ -54,7 +55,11 @@ impl HttpService for Redirecting {
             for _ in 0..=REDIRECTS_MAX {
                 let url = Url::parse(&request.uri().to_string()).map_err(failure)?;
                 let response = self.0.for_library(&url).map_err(failure)?.call(request.clone()).await?;
-                let Some(next) = redirect(request.method(), &url, &response) else { return Ok(response) };
+                let Some(next) = redirect(request.method(), &url, &response) else {
+                    let is_listing =
+                        request.extensions().get::<ExactKeys>().is_some() && response.status().is_success();
+                    return if is_listing { with_encoded_keys(response).await } else { Ok(response) };
+                };
                 *request.uri_mut() = next.as_str().parse().map_err(failure)?;
                 if next.origin() != url.origin() {
                     let is_left_out = |name: &&HeaderName| {
@@ -68,6 +73,13 @@ impl HttpService for Redirecting {
             Err(failure("too many redirects"))
         })
     }
+}
+
+async fn with_encoded_keys(listing: HttpResponse) -> Result<HttpResponse, HttpError> {
+    let (mut head, body) = listing.into_parts();
+    let encoded = encode_keys(str::from_utf8(&body.bytes().await?).map_err(failure)?).map_err(failure)?;
+    head.headers.remove(CONTENT_LENGTH);
+    Ok(HttpResponse::from_parts(head, encoded.into()))
 }
 
 /// Returns the URL to which the request is redirected, if it may follow. A `POST` is never redirected, because requests

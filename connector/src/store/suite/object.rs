@@ -4,7 +4,9 @@ use super::azurite::{Azurite, CONTAINER};
 use super::disk::{index, segments, small};
 use super::*;
 use crate::store::disk::{DiskStore, OpenError};
+use crate::store::object::listing::{Depth, list_page};
 use crate::store::object::{BucketAddress, ObjectOptions, ObjectStore};
+use object_store::ObjectStoreExt;
 use std::path::PathBuf;
 use waybill_storage::table::Resources;
 use waybill_test_servers::s3::{BUCKET, Fault, S3};
@@ -85,6 +87,14 @@ async fn suite_object_on_azure() {
     store.remove(records[..250].iter().map(|record| record.commitment).collect()).await.unwrap();
     all_are_kept(&store, &records[250..]).await;
     run_suite(Arc::new(store)).await;
+
+    let (client, _) = options.address.connect_for_files().unwrap();
+    for key in ["files/a & b", "files/deeper/c"] {
+        client.put(&key.into(), "".into()).await.unwrap();
+    }
+    let page = list_page(&*client, "files/", Depth::Children, None).await.unwrap();
+    assert_eq!(Vec::from_iter(page.objects.into_iter().map(|(key, _)| key)), ["files/a & b"]);
+    assert_eq!(page.folders, ["files/deeper/"]);
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ use crate::reply::{Refused, Reply, text};
 use crate::status::Status;
 use crate::token::Token;
 use axum::http::StatusCode;
+use waybill_broker::settings::Weakness;
 use waybill_tasks::blocking;
 
 /// Checks that the process answers. The command line also makes the port [prove](Token::prove) its token with it.
@@ -47,7 +48,9 @@ pub(super) async fn status(call: Call) -> Result<Status, Refused> {
     // Outsiders do not see the organisation's invitations, pending grants, names, backups or weaknesses.
     Ok(if call.is_insider() {
         let review = call.broker.settings.review.clone();
-        let weaknesses = blocking(move || review.map(|review| review.weaknesses()).unwrap_or_default()).await;
+        let mut weaknesses = blocking(move || review.map(|review| review.weaknesses()).unwrap_or_default()).await;
+        let has_archive = !call.broker.ledgers.organisation().receipt_archives().is_empty();
+        weaknesses.retain(|weakness| !has_archive || weakness.kind != Weakness::UNARCHIVED_EVIDENCE);
         Status { weaknesses, ..status }
     } else {
         Status {

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use waybill_connector::Acks;
 use waybill_groups::settings::DeadLetters;
 use waybill_groups::share::{Acquired, ShareGroup};
+use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::organisation::{Configured, DeadLetter, Outstanding};
 use waybill_node::coordination::CoordinatorState;
 use waybill_node::ledgers::Partition;
@@ -34,6 +35,8 @@ use waybill_types::{LedgerId, Offset};
 /// How long letters collect between two rounds.
 const LINGER: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// How long letters may fail before an alert, and the interval at which it is repeated.
+const ALERT_EVERY: Duration = Duration::from_secs(60);
 /// For reading the records, and again for writing the letters.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const PARTITIONS_AT_ONCE: usize = 16;
@@ -59,6 +62,8 @@ struct Letter {
 pub async fn run(groups: &Coordinator, exchange: &Exchange, naming: &Naming) {
     let mut state = groups.state();
     let logged = LogLimiter::default();
+    // For each group whose letters have failed in the last round, when its next alert is due.
+    let mut alerts_at = BTreeMap::new();
     loop {
         let is_active = matches!(*state.borrow_and_update(), CoordinatorState::Active(_));
         let waiting = if is_active { groups.ledger().dead_letters() } else { Vec::new() };
@@ -74,6 +79,7 @@ pub async fn run(groups: &Coordinator, exchange: &Exchange, naming: &Naming) {
                 tracing::warn!(group, ?refusal, reason, "a share group's dead letters are not written yet");
             }
         }
+        alerts_at = raise_due_alerts(exchange, &results, &alerts_at);
         sleep(LINGER).await;
         tokio::select! {
             () = groups.dead_letters.notified() => {}
@@ -81,6 +87,30 @@ pub async fn run(groups: &Coordinator, exchange: &Exchange, naming: &Naming) {
             () = sleep(RETRY_PAUSE), if !results.is_empty() => {}
         }
     }
+}
+
+/// Raises an alert for each group whose letters keep failing, and returns when the next ones are due.
+fn raise_due_alerts(
+    exchange: &Exchange,
+    results: &[(String, Result<(), Failure>)],
+    alerts_at: &BTreeMap<String, Instant>,
+) -> BTreeMap<String, Instant> {
+    let now = Instant::now();
+    let failures = results.iter().filter_map(|(group, written)| Some((group, written.as_ref().err()?)));
+    let mut next = BTreeMap::new();
+    for (group, failure) in BTreeMap::from_iter(failures) {
+        // A topic that is unfit stays so until an operator acts, whereas most other failures pass.
+        let first_at = if failure.refusal == Refusal::InvalidConfig { now } else { now + ALERT_EVERY };
+        let mut alert_at = alerts_at.get(group).copied().unwrap_or(first_at);
+        if alert_at <= now {
+            let finding = Finding::failed(Check::DeadLettersWait, Subject::Node(exchange.ledgers.node));
+            let reason = failure.reason.clone().unwrap_or_else(|| format!("{:?}", failure.refusal));
+            exchange.ledgers.consensus.findings().raise(finding.with("group", group).with("reason", reason));
+            alert_at = now + ALERT_EVERY;
+        }
+        next.insert(group.clone(), alert_at);
+    }
+    next
 }
 
 /// Writes the first of a partition's letters, as one batch.

@@ -1,25 +1,24 @@
 //! Lists, reads, moves and deletes the objects below a prefix in a bucket.
 
-use super::{ListedEntry, Stamp, changed, unless_absent};
+use super::{ListedEntry, Stamp, changed, is_folder_marker, unless_absent};
 use crate::root::{check_name, is_temporary};
 use bytes::Bytes;
-use object_store::list::PaginatedListOptions;
-use object_store::path::Error as PathError;
 use object_store::path::Path;
-use object_store::{Error, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt};
+use object_store::{Attribute, Error, GetOptions, GetResult, ObjectMeta, ObjectStore, ObjectStoreExt};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
-use waybill_connector::store::object::{BucketAddress, BucketClient};
+use waybill_connector::store::object::listing::{Depth, Page, list_page};
+use waybill_connector::store::object::{BucketAddress, BucketClient, Refusal};
 use waybill_types::digest::Hasher;
 
 /// The maximum number of concurrent requests to one bucket. Each takes a connection.
 pub(crate) const REQUESTS_MAX: usize = 32;
 /// S3's limit on the length of a key, which includes the prefix.
 const KEY_BYTES_MAX: usize = 1024;
-const PAGE_KEYS_MAX: usize = 1000;
-const ODD_NAME: &str = "a name has `//`, `..` or a control character: rename that object";
+/// The codes with which S3 servers refuse an upload because it has a checksum, or because it has none.
+const ABOUT_CHECKSUMS: [&str; 4] = ["InvalidArgument", "NotImplemented", "InvalidRequest", "MissingContentMD5"];
 
 /// A bucket's client, and a prefix.
 #[derive(derive_more::Debug, derive_more::Display)]
@@ -38,7 +37,7 @@ impl Bucket {
     pub(super) fn new(address: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
         let name = Vec::from_iter(address.split('/').take(3)).join("/");
         let address = BucketAddress::new(address, environment)?;
-        let (store, prefix) = address.connect_paginated()?;
+        let (store, prefix) = address.connect_for_files()?;
         Ok(Bucket { name, address, store, prefix, requests: Semaphore::new(REQUESTS_MAX) })
     }
 
@@ -60,55 +59,70 @@ impl Bucket {
         request.await.map_err(without_key)
     }
 
-    /// Lists all objects below the prefix. The client fails a whole page if it cannot represent one key, so we shrink
-    /// the page until that key is alone, and continue after it.
+    /// Lists all objects below the prefix, except the markers of folders. A name may be one that no file can have.
     pub(crate) async fn list(&self, mut meet: impl FnMut(ListedEntry)) -> io::Result<()> {
-        let prefix = if self.prefix.as_ref().is_empty() { String::new() } else { format!("{}/", self.prefix) };
-        let mut position = PaginatedListOptions::default();
-        let mut page_keys = PAGE_KEYS_MAX;
-        let mut last_odd = None;
+        let visit = |prefix: &str, page: Page| {
+            for (key, object) in &page.objects {
+                let name = key.strip_prefix(prefix).unwrap_or_default();
+                if !name.is_empty() && !is_temporary(name) && !is_folder_marker(name, object.size) {
+                    meet(ListedEntry::File(name, stamp_of(object)));
+                }
+            }
+        };
+        self.visit_pages(&self.prefix, Depth::All, visit).await
+    }
+
+    /// Returns the names of the objects and folders directly below a folder. An empty `folder` means the root.
+    pub(crate) async fn children(&self, folder: &str) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        let visit = |prefix: &str, page: Page| {
+            let keys = page.objects.iter().map(|(key, _)| key).chain(&page.folders);
+            let found = keys.filter_map(|key| Some(key.strip_prefix(prefix)?.trim_end_matches('/')));
+            names.extend(found.filter(|name| self.key(name).is_ok()).map(str::to_owned));
+        };
+        let folder = if folder.is_empty() { self.prefix.clone() } else { self.key(folder)? };
+        self.visit_pages(&folder, Depth::Children, visit).await?;
+        Ok(names)
+    }
+
+    /// Passes each page of a folder's listing to `visit`, with the prefix that all its keys have.
+    async fn visit_pages(&self, folder: &Path, depth: Depth, mut visit: impl FnMut(&str, Page)) -> io::Result<()> {
+        let prefix = if folder.as_ref().is_empty() { String::new() } else { format!("{folder}/") };
+        let mut token = None;
         loop {
-            let options = PaginatedListOptions { max_keys: Some(page_keys), ..position.clone() };
-            match self.store.list_paginated(Some(&*prefix).filter(|it| !it.is_empty()), options).await {
-                Ok(page) => {
-                    for object in &page.result.objects {
-                        let name = object.location.as_ref().strip_prefix(&prefix).unwrap_or_default();
-                        if !name.is_empty() && !is_temporary(name) {
-                            meet(ListedEntry::File(name, stamp_of(object)));
-                        }
-                    }
-                    if page.page_token.is_none() {
-                        return Ok(());
-                    }
-                    position = PaginatedListOptions { page_token: page.page_token, ..Default::default() };
-                    page_keys = PAGE_KEYS_MAX.min(2 * page_keys);
-                }
-                Err(Error::InvalidPath { .. }) if page_keys > 1 => page_keys = page_keys.div_ceil(4),
-                Err(Error::InvalidPath {
-                    source: PathError::EmptySegment { path } | PathError::BadSegment { path, .. },
-                }) if last_odd.as_ref() < Some(&path) => {
-                    meet(ListedEntry::Odd(path.strip_prefix(&prefix).unwrap_or(&path), ODD_NAME));
-                    // Azure's listings include the key at which they begin, so append a tab to get past it. No valid
-                    // key sorts between the key and this offset.
-                    position = PaginatedListOptions { offset: Some(format!("{path}\t")), ..Default::default() };
-                    last_odd = Some(path);
-                }
-                Err(error) => return Err(without_key(error)),
+            let mut page = list_page(&*self.store, &prefix, depth, token).await.map_err(without_key)?;
+            token = page.next.take();
+            visit(&prefix, page);
+            if token.is_none() {
+                return Ok(());
             }
         }
     }
 
-    /// Returns the last name components of the objects and prefixes directly below a folder. An empty `folder` means
-    /// the root.
-    pub(crate) async fn children(&self, folder: &str) -> io::Result<Vec<String>> {
-        let prefix = if folder.is_empty() { self.prefix.clone() } else { self.key(folder)? };
-        let listed = self.ask(self.store.list_with_delimiter(Some(&prefix))).await?;
-        let keys = listed.objects.iter().map(|object| &object.location).chain(&listed.common_prefixes);
-        Ok(keys.filter_map(Path::filename).map(str::to_owned).collect())
+    /// Returns the value that an object's metadata has under `field`. This works in an offline tier too.
+    pub(crate) async fn metadata(&self, name: &str, field: &'static str) -> io::Result<Option<String>> {
+        let attributes = self.head(name).await?.attributes;
+        Ok(attributes.get(&Attribute::Metadata(field.into())).map(|value| value.as_ref().to_owned()))
     }
 
     pub(crate) async fn stamp(&self, name: &str) -> io::Result<Stamp> {
-        Ok(stamp_of(&self.ask(self.store.head(&self.key(name)?)).await?))
+        Ok(stamp_of(&self.head(name).await?.meta))
+    }
+
+    async fn head(&self, name: &str) -> io::Result<GetResult> {
+        let key = self.key(name)?;
+        let asking = async {
+            match self.store.get_opts(&key, GetOptions { head: true, ..GetOptions::default() }).await {
+                // An answer to `HEAD` has no body, so we learn the error's code by asking for the first byte.
+                Err(error) if let Some(refusal) = Refusal::of(&error).filter(|it| it.status != 404) => {
+                    let again = self.store.get_range(&key, 0..1).await.err();
+                    let is_same = |again: &Error| Refusal::of(again).is_some_and(|it| it.status == refusal.status);
+                    Err(again.filter(is_same).unwrap_or(error))
+                }
+                answer => answer,
+            }
+        };
+        self.ask(asking).await
     }
 
     pub(super) async fn read(&self, name: &str, range: Range<u64>) -> io::Result<(Bytes, Stamp)> {
@@ -158,21 +172,38 @@ fn stamp_of(object: &ObjectMeta) -> Stamp {
     Stamp { size: object.size, modified_ns: object.last_modified.timestamp_nanos_opt().unwrap_or_default(), mark }
 }
 
+/// Whether a read has failed because the object is in an offline tier.
+pub(crate) fn is_offline(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<Offline>())
+}
+
+#[derive(Debug, derive_more::Display)]
+#[display("the object is in an offline tier ({_0}): restore it in the bucket")]
+struct Offline(Refusal);
+
+impl std::error::Error for Offline {}
+
 /// Converts the client's error into a message of our own, because the client's messages quote keys, which must not be
 /// logged.
 fn without_key(error: Error) -> io::Error {
-    match error {
-        Error::NotFound { .. } => io::Error::new(ErrorKind::NotFound, "there is no such bucket or object"),
-        Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => io::Error::new(
-            ErrorKind::PermissionDenied,
-            "the bucket denies access: check the credentials and its policy",
-        ),
-        Error::InvalidPath { .. } => io::Error::other(ODD_NAME),
-        error => {
-            match error.to_string().split_once("status code: ").and_then(|it| it.1.get(..3)?.parse::<u16>().ok()) {
-                Some(status) => io::Error::other(format!("the bucket answers with status {status}")),
-                None => io::Error::other("the bucket does not answer, or there are no credentials for it"),
-            }
+    let refusal = Refusal::of(&error);
+    let quoted = refusal.as_ref().map(|refusal| format!(" ({refusal})")).unwrap_or_default();
+    match (error, refusal) {
+        (_, Some(refusal)) if refusal.is_offline() => io::Error::new(ErrorKind::PermissionDenied, Offline(refusal)),
+        (Error::NotFound { .. }, _) => {
+            io::Error::new(ErrorKind::NotFound, format!("there is no such bucket or object{quoted}"))
         }
+        (Error::PermissionDenied { .. } | Error::Unauthenticated { .. }, _) => io::Error::new(
+            ErrorKind::PermissionDenied,
+            format!("the bucket denies access{quoted}: check the credentials and its policy"),
+        ),
+        (_, Some(refusal)) if refusal.code.as_deref().is_some_and(|code| ABOUT_CHECKSUMS.contains(&code)) => {
+            io::Error::other(format!(
+                "the bucket answers with {refusal}. An S3 server without checksums needs \
+             AWS_REQUEST_CHECKSUM_CALCULATION=when_required, and one with an object lock must not have that"
+            ))
+        }
+        (_, Some(refusal)) => io::Error::other(format!("the bucket answers with {refusal}")),
+        (_, None) => io::Error::other("the bucket does not answer, or there are no credentials for it"),
     }
 }

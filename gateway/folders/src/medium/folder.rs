@@ -4,7 +4,7 @@
 use super::aside::Aside;
 use super::{Inspected, ListedEntry, SECOND_NS, Stamp, changed, unless_absent};
 use crate::root::{Place, Root, is_temporary};
-use crate::system;
+use crate::{mounts, system};
 use bytes::Bytes;
 use rustix::fs::{AtFlags, Dir, FileType, Stat};
 use rustix::io::Errno;
@@ -12,9 +12,10 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::Semaphore;
 use waybill_ledger::manifest::NAME_BYTES_MAX;
+use waybill_storage::mount_table::resolve_locally;
 use waybill_tasks::blocking;
 use waybill_types::digest::Hasher;
 
@@ -28,12 +29,13 @@ const THREADS_MAX: usize = 16;
 pub struct Folder {
     pub(crate) path: PathBuf,
     threads: Arc<Semaphore>,
+    as_configured: OnceLock<PathBuf>,
 }
 
 impl Folder {
     pub(crate) fn new(path: &Path) -> Self {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        Folder { path, threads: Arc::new(Semaphore::new(THREADS_MAX)) }
+        Folder { path, threads: Arc::new(Semaphore::new(THREADS_MAX)), as_configured: OnceLock::new() }
     }
 
     /// Returns the folder's path with links resolved, as far as the path exists.
@@ -42,8 +44,15 @@ impl Folder {
         self.path.ancestors().find_map(resolve).unwrap_or_else(|| self.path.clone())
     }
 
+    /// Returns the path for the checks of the configuration. This asks no file server, since one that hangs must not
+    /// keep a node from starting.
+    pub(super) fn as_configured(&self) -> &Path {
+        self.as_configured.get_or_init(|| resolve_locally(&self.path))
+    }
+
     pub(crate) fn create(&self) -> io::Result<Root> {
-        std::fs::create_dir_all(&self.path).and_then(|()| Root::open(&self.path)).map_err(|error| self.failed(&error))
+        let created = mounts::require_shared(&self.resolved()).and_then(|()| std::fs::create_dir_all(&self.path));
+        created.and_then(|()| Root::open(&self.path)).map_err(|error| self.failed(&error))
     }
 
     pub(crate) async fn with_root<T: Send + 'static>(
@@ -60,7 +69,11 @@ impl Folder {
     }
 
     fn failed(&self, error: &io::Error) -> io::Error {
-        io::Error::new(ErrorKind::NotConnected, format!("{self} cannot be opened: {error}"))
+        let hidden = mounts::require_shared(&self.path).err();
+        io::Error::new(
+            ErrorKind::NotConnected,
+            format!("{self} cannot be opened: {}", hidden.as_ref().unwrap_or(error)),
+        )
     }
 }
 
@@ -89,11 +102,19 @@ impl Stamp {
 /// each folder is listed, with a path that is empty or ends in `/`. Fails only if the root cannot be listed.
 pub(crate) fn walk(root: &Root, enters: &dyn Fn(&str) -> bool, meet: &mut dyn FnMut(ListedEntry)) -> io::Result<()> {
     let mut left = vec![String::new()];
+    let mut is_all_local = true;
     while let Some(prefix) = left.pop() {
         if !enters(&prefix) {
             continue;
         }
-        match root.descend(&prefix).and_then(|folder| list(&folder, &prefix, &mut left, meet)).map_err(link_as_absent) {
+        let listed = root.descend(&prefix).and_then(|folder| {
+            if is_all_local && !system::is_local(&folder.0) {
+                is_all_local = false;
+                meet(ListedEntry::NetworkFolder);
+            }
+            list(&folder, &prefix, &mut left, meet)
+        });
+        match listed.map_err(link_as_absent) {
             Err(error) if prefix.is_empty() => return Err(error),
             Err(error) if error.kind() != ErrorKind::NotFound => meet(ListedEntry::Unreadable(&prefix, error)),
             _ => {}

@@ -56,6 +56,8 @@ pub(crate) enum ListedEntry<'a> {
     Aside(aside::Aside, bool),
     /// A name that cannot be sent, in a printable form, and the reason.
     Odd(&'a str, &'a str),
+    /// A folder on a file system that other machines may write to. A listing reports only the first.
+    NetworkFolder,
     /// An entry that could not be read, and that may be a file or contain files.
     Unreadable(&'a str, io::Error),
 }
@@ -127,7 +129,7 @@ impl Medium {
     /// Whether `other` is this folder or prefix, or lies within it.
     pub fn contains(&self, other: &Medium) -> bool {
         match (self, other) {
-            (Medium::Folder(outer), Medium::Folder(inner)) => inner.resolved().starts_with(outer.resolved()),
+            (Medium::Folder(outer), Medium::Folder(inner)) => inner.as_configured().starts_with(outer.as_configured()),
             (Medium::Bucket(outer), Medium::Bucket(inner)) => outer.contains(inner),
             _ => false,
         }
@@ -201,6 +203,11 @@ pub(crate) async fn sha256(mut content: BoxStream<'_, io::Result<Bytes>>, mut si
         hasher = hashing.await;
     }
     Ok(hasher.finish())
+}
+
+/// Whether this is the empty object with which consoles and libraries such as pyarrow mark a folder in a bucket.
+pub fn is_folder_marker(name: &str, size: u64) -> bool {
+    size == 0 && name.ends_with('/')
 }
 
 /// Whether the connection to a folder is certainly lost, so that the error says nothing about one file.

@@ -5,12 +5,17 @@
 
 use super::Archive;
 use super::destination::GENESIS_FILE;
+use crate::medium::bucket::is_offline;
 use std::io;
+use std::time::Duration;
+use tokio::time::Instant;
 use waybill_node::unarchived;
 use waybill_types::NodeId;
 use waybill_types::calendar::{parse_utc, utc};
 
 pub(super) const CHECKSUMS: &str = ".sha256";
+/// How often we check whether a day's files have been restored from an offline tier.
+const OFFLINE_RETRY_PAUSE: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(super) struct Days {
@@ -18,6 +23,8 @@ pub(super) struct Days {
     today: Option<(String, String)>,
     /// Today's folder and the roster's revision, as they were when past days were last closed.
     closed_at: Option<(String, u64)>,
+    /// Why a past day is still open, and when to try again.
+    obstacle: Option<(String, Instant)>,
 }
 
 impl Days {
@@ -46,18 +53,32 @@ impl Days {
     /// Closes the past days of this node, and the days of nodes that have left the organisation.
     pub async fn close_past(&mut self, archive: &Archive) -> io::Result<()> {
         let now = (self.today(archive).await?, archive.broker.ledgers.system().roster().revision());
-        if self.closed_at.as_ref() == Some(&now) {
+        let is_retry_due = self.obstacle.as_ref().is_some_and(|(_, retry_at)| *retry_at <= Instant::now());
+        if self.closed_at.as_ref() == Some(&now) && !is_retry_due {
             return Ok(());
         }
+        self.obstacle = None;
         let names = archive.destination.list("").await?;
         for day in &names {
             if *day != now.0 && is_ours(archive, day) && names.binary_search(&format!("{day}{CHECKSUMS}")).is_err() {
-                close(archive, day).await?;
+                match close(archive, day).await {
+                    // This concerns only files without a hash in their metadata, and must not hold up other days.
+                    Err(error) if is_offline(&error) => {
+                        let reason = format!("{day} gets no checksums until all its files can be read: {error}");
+                        self.obstacle = Some((reason, Instant::now() + OFFLINE_RETRY_PAUSE));
+                    }
+                    closed => closed?,
+                }
             }
         }
         self.closed_at = Some(now);
         archive.day_closed.notify_one();
         Ok(())
+    }
+
+    /// Says why a past day is still open, if one is.
+    pub fn obstacle(&self) -> Option<&str> {
+        self.obstacle.as_ref().map(|(reason, _)| reason.as_str())
     }
 }
 
@@ -85,7 +106,11 @@ async fn close(archive: &Archive, day: &str) -> io::Result<()> {
     let paths = Vec::from_iter(names.iter().map(|name| format!("{day}/{name}")).chain([GENESIS_FILE.to_owned()]));
     let mut list = String::new();
     for name in paths {
-        list += &format!("{}  {name}\n", destination.sha256(&name).await?);
+        match destination.sha256(&name).await {
+            // Release 0.4 noted no hash for this file. It has been there for long, so earlier days' lists have it.
+            Err(error) if name == GENESIS_FILE && is_offline(&error) => {}
+            sha256 => list += &format!("{}  {name}\n", sha256?),
+        }
     }
     destination.put(&format!("{day}{CHECKSUMS}"), list.into()).await
 }

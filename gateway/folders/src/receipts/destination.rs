@@ -2,8 +2,11 @@
 //!
 //! The archive is recognised by its `genesis.json`. If that file is missing, the archive counts as unavailable, so
 //! nothing is written below an empty mount point.
+//!
+//! Stores for records refuse to overwrite a file, and move old objects to a tier where they cannot be read. So a name
+//! that exists counts as written, and whatever we need to know of an object later is in its metadata.
 
-use crate::medium::bucket::Bucket;
+use crate::medium::bucket::{Bucket, is_offline};
 use crate::medium::folder::Folder;
 use crate::medium::{self, Medium, unless_absent};
 use crate::mounts;
@@ -12,7 +15,7 @@ use crate::settings::ReceiptArchiveSettings;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use object_store::path::Path as Key;
-use object_store::{MultipartUpload, ObjectStoreExt};
+use object_store::{Attribute, Attributes, MultipartUpload};
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -23,10 +26,17 @@ use waybill_broker::files::PARTS_MAX;
 use waybill_ledger::genesis::Agreement;
 use waybill_storage::files::DiskSpace;
 use waybill_tasks::blocking;
-use waybill_types::{Digest, NetworkId, NodeId};
+use waybill_types::digest::Hasher;
+use waybill_types::{Digest, NetworkId, NodeId, hex};
 
 pub(super) const GENESIS_FILE: &str = "genesis.json";
 const README: &str = include_str!("README.txt");
+const README_FILE: &str = "README.txt";
+/// The name of these instructions in an archive that began with earlier ones. Raise its number when they change.
+const NEWER_README_FILE: &str = "README-2.txt";
+/// The fields of an object's metadata. Release 0.4 wrote none.
+const SHA_256: &str = "sha256";
+const NETWORK: &str = "network";
 const PART_BYTES_MIN: u64 = 8 << 20;
 /// If the archive shares the disk of `data.dir`, it leaves a tenth of that disk free for the node, up to this many
 /// bytes.
@@ -53,6 +63,8 @@ pub(super) enum NewFile {
     InBucket {
         bucket: Arc<Bucket>,
         key: Key,
+        name: String,
+        metadata: Attributes,
         upload: Option<Box<dyn MultipartUpload>>,
         part: Vec<u8>,
         part_bytes: usize,
@@ -72,30 +84,50 @@ impl Destination {
     }
 
     /// Whether the destination already holds an archive. Creates the folder, unless its disk is not mounted.
-    pub async fn is_begun(&self) -> io::Result<bool> {
+    /// `is_known` says that our nodes have used this path before, which must do if its genesis file cannot be read.
+    pub async fn is_begun(&self, is_known: bool) -> io::Result<bool> {
         if let Medium::Folder(folder) = &self.medium {
             let folder = folder.clone();
             let mount = self.mount.clone();
             blocking(move || create(&folder, mount)).await?;
         }
-        let Some(text) = unless_absent(self.read(GENESIS_FILE).await)? else { return Ok(false) };
-        let parsed = blocking(move || Agreement::parse(&String::from_utf8_lossy(&text))).await;
-        match parsed.map_err(|error| io::Error::other(format!("its {GENESIS_FILE} cannot be read: {error}")))? {
-            found if found.genesis.network_id() == self.network => Ok(true),
-            _ => Err(io::Error::other(format!("its {GENESIS_FILE} is of another network: choose another path"))),
+        let network = match unless_absent(self.network_of_archive().await) {
+            Err(error) if is_offline(&error) && is_known => return Ok(true),
+            Err(error) if is_offline(&error) => return Err(io::Error::other(format!("{GENESIS_FILE}: {error}"))),
+            network => network?,
+        };
+        match network {
+            None => Ok(false),
+            Some(network) if network == self.network.0.to_string() => Ok(true),
+            Some(_) => Err(io::Error::other(format!("its {GENESIS_FILE} is of another network: choose another path"))),
         }
+    }
+
+    async fn network_of_archive(&self) -> io::Result<String> {
+        if let Some(network) = self.metadata(GENESIS_FILE, NETWORK).await? {
+            return Ok(network);
+        }
+        let text = self.read(GENESIS_FILE).await?;
+        let parsed = blocking(move || Agreement::parse(&String::from_utf8_lossy(&text))).await;
+        let found = parsed.map_err(|error| io::Error::other(format!("its {GENESIS_FILE} cannot be read: {error}")))?;
+        Ok(found.genesis.network_id().0.to_string())
     }
 
     /// Starts a new archive, by writing its README and the genesis file.
     pub async fn begin(&self) -> io::Result<()> {
         let path = self.genesis.clone();
         let genesis = blocking(move || Agreement::load(&path)).await.map_err(io::Error::other)?.to_json();
-        for (name, text) in [("README.txt", README.to_owned()), (GENESIS_FILE, genesis)] {
-            let mut file = self.new_file(name, text.len() as u64, false).await?;
-            file.write(vec![text.into()]).await?;
-            file.finish().await?;
+        self.put(README_FILE, README.into()).await?;
+        self.put(GENESIS_FILE, genesis.into()).await
+    }
+
+    /// Adds the present instructions to an archive that began with others. They are told apart by their size, since
+    /// an old file may be in an offline tier.
+    pub async fn update_instructions(&self) -> io::Result<()> {
+        match unless_absent(self.medium.stamp(&README_FILE.into()).await)? {
+            Some(found) if found.size == README.len() as u64 => Ok(()),
+            _ => self.put(NEWER_README_FILE, README.into()).await,
         }
-        Ok(())
     }
 
     /// Fails unless the archive is there.
@@ -120,14 +152,35 @@ impl Destination {
         Ok(names)
     }
 
+    /// Returns a file's hash. For an object it is the one that was noted when the object was written.
     pub async fn sha256(&self, name: &str) -> io::Result<Digest> {
+        if let Some(noted) = self.metadata(name, SHA_256).await?.as_deref().and_then(hex::decode_array) {
+            return Ok(Digest(noted));
+        }
         let name: Arc<str> = name.into();
         let stamp = self.medium.stamp(&name).await?;
         medium::sha256(self.medium.content(&name, stamp, 0), stamp.size).await
     }
 
+    async fn metadata(&self, name: &str, field: &'static str) -> io::Result<Option<String>> {
+        match &self.medium {
+            Medium::Folder(_) => Ok(None),
+            Medium::Bucket(bucket) => bucket.metadata(name, field).await,
+        }
+    }
+
+    /// Writes a file, unless it exists.
     pub async fn put(&self, name: &str, bytes: Bytes) -> io::Result<()> {
-        let mut file = self.create(name, bytes.len() as u64).await?;
+        if self.has(name).await? {
+            return Ok(());
+        }
+        let hashed = bytes.clone();
+        let hashing = blocking(move || {
+            let mut hasher = Hasher::untagged();
+            hasher.update(&hashed);
+            hasher.finish()
+        });
+        let mut file = self.create(name, bytes.len() as u64, hashing.await).await?;
         match file.write(vec![bytes]).await {
             Ok(()) => file.finish().await,
             Err(error) => {
@@ -137,25 +190,38 @@ impl Destination {
         }
     }
 
-    pub async fn create(&self, name: &str, size: u64) -> io::Result<NewFile> {
-        self.new_file(name, size, true).await
+    /// Whether a file exists. If so, it is durable when this returns.
+    pub async fn has(&self, name: &str) -> io::Result<bool> {
+        let Medium::Folder(folder) = &self.medium else {
+            return Ok(unless_absent(self.medium.stamp(&name.into()).await)?.is_some());
+        };
+        let name = name.to_owned();
+        let looking = folder.with_root(move |root| {
+            let found = unless_absent(root.find(&name).and_then(|place| place.metadata().map(|_| place)))?;
+            // An earlier attempt may have ended between renaming the file and syncing its folder.
+            found.map(|place| place.folder.sync().and_then(|()| root.sync())).transpose()
+        });
+        Ok(looking.await?.is_some())
     }
 
-    async fn new_file(&self, name: &str, size: u64, needs_genesis: bool) -> io::Result<NewFile> {
+    /// Begins a file that the archive [lacks](Self::has). Its content must have this size and hash.
+    pub async fn create(&self, name: &str, size: u64, sha256: Digest) -> io::Result<NewFile> {
         let folder = match &self.medium {
             Medium::Folder(folder) => folder,
             Medium::Bucket(bucket) => {
-                let part_bytes = PART_BYTES_MIN.max(size.div_ceil(PARTS_MAX.into())) as usize;
-                let key = bucket.key(name)?;
+                let fields = [(SHA_256, sha256.to_string()), (NETWORK, self.network.0.to_string())];
                 return Ok(NewFile::InBucket {
                     bucket: bucket.clone(),
-                    key,
+                    key: bucket.key(name)?,
+                    name: name.to_owned(),
+                    metadata: fields.into_iter().map(|(field, it)| (Attribute::Metadata(field.into()), it)).collect(),
                     upload: None,
                     part: Vec::new(),
-                    part_bytes,
+                    part_bytes: PART_BYTES_MIN.max(size.div_ceil(PARTS_MAX.into())) as usize,
                 });
             }
         };
+        let needs_genesis = ![README_FILE, GENESIS_FILE].contains(&name);
         // At most one file of each kind is unfinished at a time, so the next file can reuse the temporary name and
         // replace whatever a crash has left.
         let tag = format!("node{}.{}", self.node, name.rsplit('.').next().unwrap_or_default());
@@ -186,13 +252,16 @@ impl NewFile {
                 let file = file.clone();
                 blocking(move || page.iter().try_for_each(|bytes| (&*file).write_all(bytes))).await
             }
-            NewFile::InBucket { bucket, key, upload, part, part_bytes } => {
+            NewFile::InBucket { bucket, key, metadata, upload, part, part_bytes, .. } => {
                 page.iter().for_each(|bytes| part.extend_from_slice(bytes));
                 // Some servers want all parts but the last to be of one size.
                 while part.len() > *part_bytes {
                     let upload = match upload {
                         Some(upload) => upload,
-                        None => upload.insert(bucket.ask(bucket.store.put_multipart(key)).await?),
+                        None => {
+                            let beginning = bucket.store.put_multipart_opts(key, metadata.clone().into());
+                            upload.insert(bucket.ask(beginning).await?)
+                        }
                     };
                     let rest = part.split_off(*part_bytes);
                     bucket.ask(upload.put_part(std::mem::replace(part, rest).into())).await?;
@@ -214,12 +283,19 @@ impl NewFile {
                 };
                 blocking(finishing).await
             }
-            NewFile::InBucket { bucket, key, upload: None, part, .. } => {
-                bucket.ask(bucket.store.put(&key, part.into())).await.map(drop)
-            }
-            NewFile::InBucket { bucket, upload: Some(mut upload), part, .. } => {
-                bucket.ask(upload.put_part(part.into())).await?;
-                bucket.ask(upload.complete()).await.map(drop)
+            NewFile::InBucket { bucket, key, name, metadata, upload, part, .. } => {
+                let written = match upload {
+                    None => bucket.ask(bucket.store.put_opts(&key, part.into(), metadata.into())).await,
+                    Some(mut upload) => {
+                        bucket.ask(upload.put_part(part.into())).await?;
+                        bucket.ask(upload.complete()).await
+                    }
+                };
+                match written {
+                    // The client repeats a request whose answer is lost, and an immutable store refuses the repetition.
+                    Err(error) => bucket.stamp(&name).await.map(drop).map_err(|_| error),
+                    Ok(_) => Ok(()),
+                }
             }
         }
     }
@@ -239,7 +315,9 @@ impl NewFile {
 }
 
 fn create(folder: &Folder, mount: Option<PathBuf>) -> io::Result<()> {
-    mount.or_else(|| mounts::missing_above(&folder.resolved())).iter().try_for_each(|point| mounts::require(point))?;
+    let path = folder.resolved();
+    mounts::require_shared(&path)?;
+    mount.or_else(|| mounts::missing_above(&path)).iter().try_for_each(|point| mounts::require(point))?;
     // The archive may hold records' content, which other users of the machine must not read.
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o770).create(&folder.path);
     created.map_err(|error| io::Error::other(format!("{folder} cannot be created: {error}")))

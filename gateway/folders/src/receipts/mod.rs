@@ -34,6 +34,8 @@ mod writing;
 #[doc(hidden)]
 pub use time_stamps::fuzzing;
 
+pub use time_stamps::check_authorities;
+
 use crate::session::{Status, open_state};
 use crate::settings::ReceiptArchiveSettings;
 use crate::state::{Row, State};
@@ -134,6 +136,7 @@ impl Archive {
         // unavailable.
         self.report(&BTreeMap::new()).await;
         let state = self.open().await?;
+        self.destination.update_instructions().await?;
         let mut session = Session {
             archive: self,
             state,
@@ -174,7 +177,8 @@ impl Archive {
         let archives = node.organisation().receipt_archives();
         let earlier = archives.iter().filter(|(id, _)| **id == self.id || self.succeeds(id));
         let marks = Vec::from_iter(earlier.flat_map(|(_, archived)| &archived.marks));
-        if self.destination.is_begun().await? {
+        let is_known = archives.iter().any(|(id, archived)| id.1 == self.id.1 && !archived.marks.is_empty());
+        if self.destination.is_begun(is_known).await? {
             state.write(marks.iter().map(|(ledger, mark)| Row::Archived(**ledger).set(&Cursor::after(**mark))));
         } else {
             if archives.get(&self.id).is_some_and(|own| !own.marks.is_empty()) {
@@ -293,8 +297,9 @@ impl<'a> Session<'a> {
         }
         self.days.close_past(archive).await?;
         let overdue = self.stalled.values().filter(|stall| stall.alert_at <= began);
-        match overdue.min_by_key(|stall| (stall.since, &stall.reason)) {
-            Some(stall) => archive.status.pause(&stall.reason),
+        let stall = overdue.min_by_key(|stall| (stall.since, &stall.reason));
+        match stall.map(|stall| stall.reason.as_str()).or(self.days.obstacle()) {
+            Some(reason) => archive.status.pause(&reason),
             None => archive.status.resume(),
         }
         Ok(())

@@ -1,26 +1,41 @@
 //! Asks an authority for a time stamp on each closed day's checksums (RFC 3161).
 //!
 //! This runs beside the writing of receipts, and finds its work by listing the archive, so an authority that is down
-//! delays nothing else. The response is stored unchanged. Whether its signer is trustworthy is for the verifier to
-//! decide, with the authority's root certificate.
+//! delays nothing else. The response is stored unchanged. A stored time stamp cannot be replaced, so one that fails its
+//! check is not stored, and the authority is asked again.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `query` | the request, and whether a response grants it |
+//! | `trust` | whether a trusted authority has signed the time stamp |
+//! | `ber` | reading the elements of a response |
 
+mod ber;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
+mod query;
+#[cfg(test)]
+mod tests;
+mod trust;
 
 use super::Archive;
 use super::days::{CHECKSUMS, is_ours};
-use ring::rand::SystemRandom;
+use crate::medium::bucket::is_offline;
+use crate::settings::TimeStampSettings;
+use query::Query;
 use std::io;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use waybill_ledger::findings::Check;
 use waybill_tasks::{Backoff, blocking};
 use waybill_transport::http::client::{Proxies, Settings, Url};
-use waybill_types::Digest;
-use x509_cert::der::asn1::{AnyRef, ObjectIdentifier, OctetStringRef};
-use x509_cert::der::{self, Decode, Encode, ErrorKind, Reader, SliceReader, Tag, Tagged};
+
+pub use trust::check_authorities;
 
 const TIME_STAMP: &str = ".tsr";
+const CHAIN: &str = ".pem";
+/// The pause between two requests. Sectigo asks scripts for this much, and other free authorities limit the rate too.
+const REQUEST_PAUSE: Duration = Duration::from_secs(15);
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
 const ALERT_EVERY: Duration = Duration::from_secs(3600);
@@ -28,18 +43,15 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The size limit of a response, which contains only a few certificates.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-const SHA_256: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.101.3.4.2.1");
-const SIGNED_DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.2");
-const TST_INFO: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.16.1.4");
-
 /// Gets time stamps for days as they are closed, and retries after failures. Runs until it is cancelled.
 pub(super) async fn run(archive: &Archive) {
-    let Some(authority) = &archive.settings.authority else { return std::future::pending().await };
+    let Some(settings) = &archive.settings.time_stamps else { return std::future::pending().await };
+    let mut stamper = Stamper { archive, settings, next_request_at: Instant::now() };
     let mut alerted_at = None::<Instant>;
     loop {
         archive.day_closed.notified().await;
         let mut pauses = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
-        while let Err(error) = stamp_closed_days(archive, authority).await {
+        while let Err(error) = stamper.stamp_closed_days().await {
             if alerted_at.is_none_or(|at| at.elapsed() >= ALERT_EVERY) {
                 archive.status.alert(Check::TimeStampDelayed, &error, None);
                 alerted_at = Some(Instant::now());
@@ -49,21 +61,60 @@ pub(super) async fn run(archive: &Archive) {
     }
 }
 
-async fn stamp_closed_days(archive: &Archive, authority: &Url) -> io::Result<()> {
-    let destination = &archive.destination;
-    let names = destination.list("").await?;
-    for day in Vec::from_iter(names.iter().filter_map(|name| name.strip_suffix(CHECKSUMS))) {
-        let name = format!("{day}{TIME_STAMP}");
-        if is_ours(archive, day) && names.binary_search(&name).is_err() {
-            let query = Query::new(destination.sha256(&format!("{day}{CHECKSUMS}")).await?)?;
-            let answer = ask(authority, &query).await;
-            let answer =
-                answer.map_err(|reason| io::Error::other(format!("the authority, asked for {day}: {reason}")))?;
-            destination.put(&name, answer.into()).await?;
+struct Stamper<'a> {
+    archive: &'a Archive,
+    settings: &'a TimeStampSettings,
+    next_request_at: Instant,
+}
+
+impl Stamper<'_> {
+    /// Gets the missing time stamps. A day whose checksums are in an offline tier does not hold up later days.
+    async fn stamp_closed_days(&mut self) -> io::Result<()> {
+        let destination = &self.archive.destination;
+        let names = destination.list("").await?;
+        let lacks = |day: &str, ending: &str| names.binary_search(&format!("{day}{ending}")).is_err();
+        let days = names.iter().filter_map(|name| name.strip_suffix(CHECKSUMS));
+        let (unstamped, mut stamped): (Vec<_>, Vec<_>) =
+            days.filter(|day| is_ours(self.archive, day)).partition(|day| lacks(day, TIME_STAMP));
+        let mut outcome = Ok(());
+        for day in unstamped {
+            let sha256 = match destination.sha256(&format!("{day}{CHECKSUMS}")).await {
+                Err(error) if is_offline(&error) => {
+                    outcome = Err(io::Error::other(format!("{day}{CHECKSUMS}: {error}")));
+                    continue;
+                }
+                sha256 => sha256?,
+            };
+            let asked = self.ask_and_check(Query::new(sha256)?).await;
+            let (answer, chain) =
+                asked.map_err(|reason| io::Error::other(format!("the authority, asked for {day}: {reason}")))?;
+            // The configured chain has now proved complete, so days that were stamped without it get it too.
+            if let Some(chain) = chain {
+                stamped.push(day);
+                for day in std::mem::take(&mut stamped).into_iter().filter(|day| lacks(day, CHAIN)) {
+                    destination.put(&format!("{day}{CHAIN}"), chain.clone().into()).await?;
+                }
+            }
+            destination.put(&format!("{day}{TIME_STAMP}"), answer.into()).await?;
             tracing::info!(day, "a day of the receipt archive has its time stamp");
         }
+        outcome
     }
-    Ok(())
+
+    /// Returns the response that grants a query and, if the authority's certificates are configured, its chain as PEM.
+    async fn ask_and_check(&mut self, query: Query) -> Result<(Vec<u8>, Option<String>), String> {
+        sleep_until(self.next_request_at).await;
+        let answer = ask(&self.settings.url, &query).await;
+        self.next_request_at = Instant::now() + REQUEST_PAUSE;
+        let answer = answer?;
+        let authorities = self.settings.authorities.clone();
+        let checking = blocking(move || {
+            let token = query.check(&answer)?;
+            let chain = (!authorities.is_empty()).then(|| trust::verify(&token, &authorities)).transpose()?;
+            Ok((answer, chain))
+        });
+        checking.await
+    }
 }
 
 /// Sends the query over HTTP (RFC 3161, section 3.4). Authorities differ in the media type of their responses, so we
@@ -79,104 +130,5 @@ async fn ask(authority: &Url, query: &Query) -> Result<Vec<u8>, String> {
         return Err(format!("it answered {}", response.status()));
     }
     let answer = response.body(ANSWER_BYTES_MAX).await?;
-    let answer = answer.ok_or_else(|| format!("its answer has more than {ANSWER_BYTES_MAX} bytes"))?;
-    query.check(&answer).map(|()| answer)
-}
-
-struct Query {
-    sha256: Digest,
-    /// A random number that distinguishes the response from a replayed one.
-    nonce: u64,
-}
-
-impl Query {
-    fn new(sha256: Digest) -> io::Result<Self> {
-        let nonce = ring::rand::generate(&SystemRandom::new()).map_err(io::Error::other)?.expose();
-        Ok(Query { sha256, nonce: u64::from_be_bytes(nonce) })
-    }
-
-    /// Encodes the `TimeStampReq` of section 2.4.1. It asks for the signer's certificate to be included, so that the
-    /// root certificate is enough to verify the response.
-    fn to_der(&self) -> der::Result<Vec<u8>> {
-        let sequence = |fields: &[Vec<u8>]| AnyRef::new(Tag::Sequence, &fields.concat())?.to_der();
-        let algorithm = sequence(&[SHA_256.to_der()?, AnyRef::NULL.to_der()?])?;
-        let imprint = sequence(&[algorithm, OctetStringRef::new(&self.sha256.0)?.to_der()?])?;
-        sequence(&[1_u8.to_der()?, imprint, self.nonce.to_der()?, true.to_der()?])
-    }
-
-    /// Fails unless a `TimeStampResp` of section 2.4.2 grants this query.
-    fn check(&self, answer: &[u8]) -> Result<(), String> {
-        let malformed = |error: der::Error| format!("its answer is no time stamp: {error}");
-        let response = AnyRef::from_der(answer).map_err(malformed)?;
-        match at(response, &[0, 0]).and_then(AnyRef::decode_as::<u8>).map_err(malformed)? {
-            // Granted, or granted with modifications.
-            0 | 1 => {}
-            status => return Err(format!("it has refused, with status {status}")),
-        }
-        match self.is_answered_by(response).map_err(malformed)? {
-            true => Ok(()),
-            false => Err("its time stamp has another hash or nonce than the request".into()),
-        }
-    }
-
-    fn is_answered_by(&self, response: AnyRef<'_>) -> der::Result<bool> {
-        // The token is a `ContentInfo` of RFC 5652, whose `SignedData` has the `TSTInfo` as its third field.
-        let token = at(response, &[1])?;
-        let content = at(token, &[1, 0, 2])?;
-        let is_of_type = |it, wanted| Ok::<_, der::Error>(at(it, &[0])?.decode_as::<ObjectIdentifier>()? == wanted);
-        let info = AnyRef::from_der(at(content, &[1, 0])?.decode_as::<&OctetStringRef>()?.as_bytes())?;
-        // After version, policy, imprint, serial number and time, the nonce is the only integer.
-        let nonce = fields(info)?.into_iter().skip(5).find(|field| field.tag() == Tag::Integer);
-        Ok(is_of_type(token, SIGNED_DATA)?
-            && is_of_type(content, TST_INFO)?
-            && is_of_type(at(info, &[2, 0])?, SHA_256)?
-            && at(info, &[2, 1])?.decode_as::<&OctetStringRef>()?.as_bytes() == self.sha256.0
-            && nonce.map(AnyRef::decode_as::<u64>).transpose()? == Some(self.nonce))
-    }
-}
-
-/// Returns a nested field, following one index for each level.
-fn at<'a>(value: AnyRef<'a>, places: &[usize]) -> der::Result<AnyRef<'a>> {
-    places.iter().try_fold(value, |outer, place| fields(outer)?.get(*place).copied().ok_or(ErrorKind::Failed.into()))
-}
-
-fn fields(value: AnyRef<'_>) -> der::Result<Vec<AnyRef<'_>>> {
-    let mut reader = SliceReader::new(value.value())?;
-    let mut fields = Vec::new();
-    while !reader.is_finished() {
-        fields.push(reader.decode()?);
-    }
-    Ok(fields)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::fuzzing::{ANSWER, QUERY};
-    use super::*;
-
-    #[test]
-    fn only_the_answer_to_this_query_is_taken() {
-        assert_eq!(QUERY.check(ANSWER), Ok(()));
-        for other in [Query { nonce: 1, ..QUERY }, Query { sha256: Digest([8; 32]), ..QUERY }] {
-            assert!(other.check(ANSWER).unwrap_err().contains("another hash or nonce"));
-        }
-        let rejection = [0x30, 5, 0x30, 3, 2, 1, 2];
-        assert_eq!(QUERY.check(&rejection), Err("it has refused, with status 2".into()));
-        for other in [&[0x30, 5, 0x30, 3, 2, 1, 0][..], b"<html>", b""] {
-            assert!(QUERY.check(other).unwrap_err().contains("no time stamp"), "{other:?}");
-        }
-    }
-
-    #[test]
-    fn no_truncated_answer_is_taken_nor_one_with_a_changed_hash_or_nonce() {
-        assert!((0..ANSWER.len()).all(|end| QUERY.check(&ANSWER[..end]).is_err()));
-        let place = |part: &[u8]| ANSWER.windows(part.len()).position(|it| it == part).map(|at| at..at + part.len());
-        let signed = [place(&QUERY.sha256.0).unwrap(), place(&QUERY.nonce.to_be_bytes()).unwrap()];
-        for (at, bit) in (0..ANSWER.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
-            let mut changed = ANSWER.to_vec();
-            changed[at] ^= 1 << bit;
-            let outcome = QUERY.check(&changed);
-            assert!(outcome.is_err() || !signed.iter().any(|part| part.contains(&at)), "byte {at}");
-        }
-    }
+    answer.ok_or_else(|| format!("its answer has more than {ANSWER_BYTES_MAX} bytes"))
 }

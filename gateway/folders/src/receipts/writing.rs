@@ -230,10 +230,14 @@ impl Receipt<'_> {
 
     /// Copies a file into the archive. Returns false if our nodes do not have all of it.
     async fn write_file(&self, batch: &SentBatch, manifest: &Manifest, name: &str) -> Result<bool, Setback> {
+        let destination = &self.place.archive.destination;
+        if destination.has(name).await? {
+            return Ok(true);
+        }
         let opening =
             Box::pin(OwnContent::open(&self.place.archive.broker.exchange, self.place.ledger, batch, manifest));
         let Some(mut content) = opening.await.map_err(Setback::unavailable)? else { return Ok(false) };
-        let mut file = self.place.archive.destination.create(name, manifest.size).await?;
+        let mut file = destination.create(name, manifest.size, manifest.sha256).await?;
         let copying = async {
             while !content.is_complete() {
                 let Some(page) = Box::pin(content.next()).await.map_err(Setback::unavailable)? else {

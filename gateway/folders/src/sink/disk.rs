@@ -26,8 +26,8 @@ pub(super) struct Disk {
     mount: Option<PathBuf>,
     temporary_dir: Option<PathBuf>,
     pub permissions: Permissions,
-    /// The folder's nearest mount point at the last check. It is kept only in memory, because service managers change
-    /// their bind mounts between starts. The state stores only where a file system begins.
+    /// The folder's nearest mount point at the last check. It is kept only in memory, because containers and service
+    /// managers change their bind mounts between starts. The state stores only where a file system begins.
     last_mount: Mutex<Option<PathBuf>>,
 }
 
@@ -127,6 +127,7 @@ impl Disk {
     fn check_mounts(&self, state: &State) -> io::Result<()> {
         let mut last_mount = self.last_mount.lock();
         let path = self.folder.resolved();
+        mounts::require_shared(&path)?;
         let remembered = read_path(state, Row::MountPoint)?;
         match &self.mount {
             Some(mount) => mounts::require(mount)?,

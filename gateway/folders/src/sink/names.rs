@@ -73,6 +73,9 @@ impl Sink {
         if self.settings.exclude.covers(name) {
             return Err(Setback::Skipped("it matches `exclude`".into()));
         }
+        if medium::is_folder_marker(name, file.manifest.size) {
+            return Err(Setback::Skipped("it only marks a folder".into()));
+        }
         self.check_turn(file)?;
 
         let offset = file.entry.base_offset;

@@ -19,7 +19,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use waybill_broker::files::{Event, Stage};
@@ -35,6 +35,12 @@ const IDLE_REST: u32 = 100;
 const REST_MIN: Duration = Duration::from_millis(10);
 const REST_MAX: Duration = Duration::from_secs(30);
 const IDLE_REST_MAX: Duration = Duration::from_secs(300);
+
+/// The default of `settle.ms` for a local disk or a bucket.
+const SETTLE: Duration = Duration::from_secs(5);
+/// The default for any other file system. Linux's NFS client holds a program's writes back for up to 35 s
+/// (`dirty_expire_centisecs` plus `dirty_writeback_centisecs`), and meanwhile the file looks finished from elsewhere.
+const SETTLE_ON_NETWORK: Duration = Duration::from_secs(60);
 
 /// How many left-out names are remembered, so that users can look up the reason.
 const EVENTS_MAX: usize = 10_000;
@@ -111,7 +117,7 @@ impl Source {
         }
         self.tracker.lock().begin_scan();
         self.unsent.lock().begin_scan();
-        let scan = Scan { source: self.clone(), left_out: Mutex::default() };
+        let scan = Scan { source: self.clone(), left_out: Mutex::default(), is_on_network: AtomicBool::new(false) };
         let scan = match &self.origin.settings.medium {
             Medium::Bucket(bucket) => {
                 bucket.list(|met| scan.meet(met)).await?;
@@ -123,11 +129,12 @@ impl Source {
             }
         };
 
+        let by_default = if scan.is_on_network.into_inner() { SETTLE_ON_NETWORK } else { SETTLE };
         let left_out = scan.left_out.into_inner();
         let now = Instant::now();
         self.tracker.lock().end_scan(left_out.unreadable.is_empty(), now);
         *self.left_out.lock() = left_out;
-        let settled_at = self.unsent.lock().end_scan(began, now + self.origin.settings.settle);
+        let settled_at = self.unsent.lock().end_scan(began, now + self.origin.settings.settle.unwrap_or(by_default));
         self.queued.notify_one();
         Ok(settled_at)
     }
@@ -151,7 +158,9 @@ impl Source {
         let state = &self.session.state;
         let metadata = root.0.metadata()?;
         let is_alongside = |above: &&Path| above.metadata().is_ok_and(|above| above.dev() == metadata.dev());
-        let depth = folder.resolved().ancestors().take_while(is_alongside).count() as u32;
+        let path = folder.resolved();
+        mounts::require_shared(&path)?;
+        let depth = path.ancestors().take_while(is_alongside).count() as u32;
         let now = Mount { path: state.key(folder.path.as_os_str().as_encoded_bytes()), inode: metadata.ino(), depth };
         let before: Option<Mount> = state.read(Row::Mount)?;
         if before == Some(now) {
@@ -180,6 +189,7 @@ impl Source {
 struct Scan {
     source: Arc<Source>,
     left_out: Mutex<LeftOut>,
+    is_on_network: AtomicBool,
 }
 
 impl Scan {
@@ -201,6 +211,7 @@ impl Scan {
             ListedEntry::Aside(aside, is_due) => {
                 self.source.asides.see(aside, is_due, self.source.origin.settings.watch)
             }
+            ListedEntry::NetworkFolder => self.is_on_network.store(true, Ordering::Relaxed),
             ListedEntry::Special(name) => self.leave_out(name, Stage::Skipped, &"it is a link or a special file"),
             ListedEntry::Odd(name, _) | ListedEntry::Unreadable(name, _) if self.excludes(name) => {}
             ListedEntry::Odd(name, reason) => self.leave_out(name, Stage::Refused, &reason),

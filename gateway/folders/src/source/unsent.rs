@@ -51,7 +51,7 @@ pub(super) enum Obstacle {
     /// The file is a trigger whose data has not been sent yet.
     AwaitsData,
     Changed,
-    /// The file is listed but cannot be found, like a bucket's marker for a folder.
+    /// The file is listed but cannot be found, since it has just been removed.
     Absent,
     Failed(String),
 }
@@ -242,7 +242,7 @@ impl Unsent {
                 (Some(Obstacle::Absent), _) => (Stage::Skipped, "it is listed, and is not a file"),
                 (Some(Obstacle::Failed(reason)), _) => (Stage::Refused, reason.as_str()),
                 (_, Step::Placed(_)) => (Stage::Waiting, "it is being sent, or waits for an earlier file"),
-                _ => (Stage::Waiting, "it must stay unchanged for settle.ms"),
+                _ => (Stage::Waiting, "it must stay unchanged for settle.ms, by default a minute on a network share"),
             };
             let time_ms = (entry.seen.finished_ns / 1_000_000).try_into().unwrap_or(0);
             (entry.seen.name.to_string(), Event { time_ms, stage, reason: reason.to_owned() })

@@ -77,6 +77,7 @@ pub async fn run(
         tokio::time::sleep(ARCHIVES_KNOWN_AFTER).await;
     }
     let mut forget_at = Instant::now();
+    let mut has_warned = false;
     loop {
         let before = |age: Duration| node.time().removal_ms().saturating_sub(age.as_millis() as u64);
         let own_evidence = retention.own_evidence.filter(|_| Instant::now() >= forget_at);
@@ -96,6 +97,10 @@ pub async fn run(
             }
         }
         if let Some(age) = own_evidence {
+            let lacks_archive = node.organisation().receipt_archives().is_empty();
+            if !std::mem::replace(&mut has_warned, lacks_archive) && lacks_archive {
+                tracing::warn!("evidence.retention removes the proof of deliveries, and no receipt archive keeps it");
+            }
             forget_at = Instant::now() + (age / LOOKS_PER_RETENTION).min(FORGET_EVERY_MAX);
         }
         tokio::time::sleep((retention.blocks / LOOKS_PER_RETENTION).clamp(LOOK_EVERY_MIN, LOOK_EVERY_MAX)).await;

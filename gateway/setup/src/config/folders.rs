@@ -8,9 +8,10 @@ use super::values::{Environment, Mistakes, Values, flag, number};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use waybill_auth::keystore;
 use waybill_folders::{
     AfterDelivery, Medium, OnExisting, Patterns, Permissions, ReceiptArchiveSettings, Settings, SinkSettings,
-    SourceSettings, group_id,
+    SourceSettings, TimeStampSettings, check_authorities, group_id,
 };
 use waybill_transport::http::client::Url;
 use waybill_types::NodeId;
@@ -85,7 +86,7 @@ impl<'a> Table<'a> {
             false => topic(text),
         });
         let medium = self.read("path", "", &medium_of);
-        let settle = self.read("settle.ms", "5000", |text| ms(text, 0));
+        let settle = self.read("settle.ms", "", |text| (!text.is_empty()).then(|| ms(text, 0)).transpose());
         let scan_every = self.read("scan.ms", "5000", |text| ms(text, 10));
         let to = self.read("move.to", "", |text| {
             let to = (!text.is_empty()).then(|| medium_of(text)).transpose()?;
@@ -216,11 +217,7 @@ impl<'a> Table<'a> {
         });
         let interval = self.read("interval.ms", "60000", |text| ms(text, 100));
         let mount = self.mount(place.as_ref().and_then(Option::as_ref).map(|(_, medium)| medium));
-        let authority = self.read("timestamp.url", "", |text| match Url::parse(text) {
-            _ if text.is_empty() => Ok(None),
-            Ok(url) if ["http", "https"].contains(&url.scheme()) => Ok(Some(url)),
-            _ => Err("not a URL that begins with https:// or http://".into()),
-        });
+        let time_stamps = self.time_stamps();
         let Some((path, medium)) = place? else { return Some(None) };
         Some(Some(ReceiptArchiveSettings {
             path,
@@ -231,8 +228,24 @@ impl<'a> Table<'a> {
             has_sealed: has_sealed?,
             interval: interval?,
             mount: mount?,
-            authority: authority?,
+            time_stamps: time_stamps?,
         }))
+    }
+
+    /// `Some(None)` if there is no authority.
+    fn time_stamps(&mut self) -> Option<Option<TimeStampSettings>> {
+        let url = self.read("timestamp.url", "", |text| match Url::parse(text) {
+            _ if text.is_empty() => Ok(None),
+            Ok(url) if ["http", "https"].contains(&url.scheme()) => Ok(Some(url)),
+            _ => Err("not a URL that begins with https:// or http://".into()),
+        });
+        let dir = self.dir;
+        let authorities = self.read("timestamp.ca.file", "", |text| match url {
+            _ if text.is_empty() => Ok(Vec::new()),
+            Some(None) => Err("it needs timestamp.url".into()),
+            _ => keystore::authorities(&dir.join(text)).and_then(|found| check_authorities(&found).map(|()| found)),
+        })?;
+        Some(url?.map(|url| TimeStampSettings { url, authorities }))
     }
 
     fn order_timeout(&mut self) -> Option<Duration> {
@@ -361,6 +374,7 @@ mod tests {
             ("[receipt.archive]\npath = 'data/receipts'", "it overlaps data.dir"),
             ("[receipt.archive]\npath = 'r'\nsealed.content = true", "it needs content = true"),
             ("[receipt.archive]\npath = 'r'\ntimestamp.url = 'tsa.example'", "begins with https://"),
+            ("[receipt.archive]\npath = 'r'\ntimestamp.ca.file = 'tsa.pem'", "it needs timestamp.url"),
             ("[[sink]]\npath = 'in'", "name a topic"),
             ("[sink]\ntopic = 'b'", "the line [[sink]]"),
             ("[[sinks]]\ntopic = 'b'", "the line [[sink]]"),

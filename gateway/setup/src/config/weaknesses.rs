@@ -103,6 +103,7 @@ impl Review for ProcessConfig {
             found.push(weakness("root-online", text, "move that directory to another medium, and keep a second copy"));
         }
         found.extend(self.missing_backup());
+        found.extend(self.weak_evidence());
         for file in self.files_with_secrets().into_iter().filter(|file| is_readable_by_all(file)) {
             let text = format!("{} has a secret, and every user of this machine can read it", file.display());
             found.push(weakness("readable-secret", text, "take the permissions of others away, with `chmod o=`"));
@@ -112,6 +113,19 @@ impl Review for ProcessConfig {
 }
 
 impl ProcessConfig {
+    fn weak_evidence(&self) -> Option<Weakness> {
+        let Some(archive) = &self.folders.receipt_archive else {
+            let text =
+                "evidence.retention removes the proof of deliveries, and this node has no receipt archive".into();
+            let remedy = "set receipt.archive.path, unless another of your nodes has an archive";
+            return self.evidence_retention.map(|_| weakness(Weakness::UNARCHIVED_EVIDENCE, text, remedy));
+        };
+        archive.time_stamps.as_ref().filter(|it| it.authorities.is_empty()).map(|_| {
+            let text = "the archive's time stamps are not checked, and may lack the certificates to verify them".into();
+            weakness("unchecked-time-stamps", text, "put the authority's chain into receipt.archive.timestamp.ca.file")
+        })
+    }
+
     fn missing_backup(&self) -> Option<Weakness> {
         // A gateway without a connector has no payloads: its connector is backed up.
         let agreement = Agreement::load(&self.genesis).ok()?;
@@ -201,6 +215,15 @@ mod tests {
         assert_eq!(kinds(&format!("{with_certificates}'requested'")), "anonymous-clients");
         assert_eq!(kinds(&format!("{with_certificates}'required'")), "");
         assert_eq!(kinds(&format!("{SAFE}s3.listener = '0.0.0.0:9098'\ns3.tls.enable = false")), "no-tls");
+    }
+
+    #[test]
+    fn evidence_that_would_be_lost_or_could_not_be_verified_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let kinds = |more: &str| kinds(dir.path(), &format!("{SAFE}evidence.retention = '90d'\n{more}")).join(" ");
+        assert_eq!(kinds(""), "unarchived-evidence");
+        assert_eq!(kinds("[receipt.archive]\npath = 'r'"), "");
+        assert_eq!(kinds("[receipt.archive]\npath = 'r'\ntimestamp.url = 'http://tsa'"), "unchecked-time-stamps");
     }
 
     #[test]

@@ -8,11 +8,14 @@
 //! The second repeats a run that has failed, and follows the changes of a system ledger that only this node has. Every
 //! node gets it, since its network may hide its members later.
 
-use super::service::{Account, HEADER, Service, UNITS, USER, is_unused, run, word, write};
+use super::account::USER;
+use super::service::Service;
+use super::systemd::{self, HEADER, UNITS, run, system_protection, word, words_after, write};
 use super::{SetupError, failed};
+use std::fs;
 use std::path::Path;
-use std::{fs, io};
 use waybill_storage::files::Readers;
+use waybill_storage::mount_table::resolve_locally;
 
 impl Service {
     /// The name of the nightly backup's service and timer.
@@ -29,35 +32,56 @@ impl Service {
         has_timer(&self.backup_unit())
     }
 
-    /// Writes and enables the units of the backups into a bucket, or into a folder with an absolute path. `data` is the
-    /// node's data directory. `has_backup` says whether the folder already holds a backup.
-    pub fn set_up_backup(
-        &self,
-        account: Account,
-        destination: &str,
-        data: &Path,
-        has_backup: bool,
-    ) -> Result<(), SetupError> {
-        let folder = Path::new(destination);
-        let mut mounts = String::new();
-        if folder.is_absolute() {
-            account.give_backup_folder(folder, has_backup).map_err(failed(folder))?;
-            let real = folder.canonicalize().map_err(failed(folder))?;
-            let above = folder.ancestors().chain(real.ancestors()).filter(|above| above.parent().is_some());
-            let mut arguments = vec!["--path", "--suffix=mount"];
-            arguments.extend(above.filter_map(Path::to_str).filter(|above| !above.contains("/..")));
-            mounts = run("systemd-escape", &arguments)?;
-        }
-        for (name, text) in self.backup_units(destination, data, &mounts) {
-            write(&Path::new(UNITS).join(name), &text, Readers::All)?;
-        }
+    /// Writes and enables the units of the backups into a bucket, or into a folder with an absolute path.
+    pub fn set_up_backup(&self, destination: &str) -> Result<(), SetupError> {
+        self.write_backup_units(destination)?;
         run("systemctl", &["daemon-reload"])?;
         let timers = [self.backup_unit(), self.extra_backup_unit()].map(|unit| format!("{unit}.timer"));
         run("systemctl", &["enable", "--now", &timers[0], &timers[1]]).map(drop)
     }
 
+    /// Writes the units of the backups again, if there are any, with the destination that they have.
+    pub fn update_backup_units(&self) -> Result<(), SetupError> {
+        if !self.has_backup() {
+            return Ok(());
+        }
+        let path = Path::new(UNITS).join(format!("{}.service", self.backup_unit()));
+        let unit = fs::read_to_string(&path).map_err(failed(&path))?;
+        let Some(destination) = words_after(&unit, "ExecStart=waybill backup ").next() else {
+            let reason = format!("{} has been edited: run `waybill install --backup DEST`", path.display());
+            return Err(SetupError::Refused(reason));
+        };
+        // Release 0.4 wrote only the nightly units. An operator who has switched those off wants no others either.
+        let gains_timer = !has_timer(&self.extra_backup_unit())
+            && run("systemctl", &["is-enabled", &format!("{}.timer", self.backup_unit())]).is_ok();
+        self.write_backup_units(&destination.replace("$$", "$"))?;
+        let extra = format!("{}.timer", self.extra_backup_unit());
+        if gains_timer {
+            run("systemctl", &["enable", &extra])?;
+        }
+        if systemd::is_running() {
+            run("systemctl", &["daemon-reload"])?;
+            gains_timer.then(|| run("systemctl", &["start", &extra])).transpose()?;
+        }
+        Ok(())
+    }
+
+    fn write_backup_units(&self, destination: &str) -> Result<(), SetupError> {
+        let folder = Path::new(destination);
+        let mut mounts = String::new();
+        if folder.is_absolute() {
+            let real = resolve_locally(folder);
+            let above = folder.ancestors().chain(real.ancestors()).filter(|above| above.parent().is_some());
+            let mut arguments = vec!["--path", "--suffix=mount"];
+            arguments.extend(above.filter_map(Path::to_str).filter(|above| !above.contains("/..")));
+            mounts = run("systemd-escape", &arguments)?;
+        }
+        let units = self.backup_units(destination, &mounts);
+        units.iter().try_for_each(|(name, text)| write(&Path::new(UNITS).join(name), text, Readers::All))
+    }
+
     /// Returns the name and the text of each unit. `mounts` lists the mount units that the destination may need.
-    fn backup_units(&self, destination: &str, data: &Path, mounts: &str) -> [(String, String); 4] {
+    fn backup_units(&self, destination: &str, mounts: &str) -> [(String, String); 4] {
         let node = self.unit();
         let nightly = self.backup_unit();
         let extra = self.extra_backup_unit();
@@ -65,14 +89,12 @@ impl Service {
         let environment = environment.display();
         let command =
             format!("waybill backup {} --dir {}", word(&destination.replace('$', "$$")), self.dir().display());
-        // The command must start even if the disk is missing, or the node would not learn of the failure. So the mounts
-        // are only wanted, and the folder is optional. A node that is down finds the failure in its data directory.
-        let folders = [Path::new(destination), data].into_iter().filter(|folder| folder.is_absolute());
-        let writable =
-            String::from_iter(folders.map(|it| format!("ReadWritePaths={}\n", word(&format!("-{}", it.display())))));
+        // The command must start even if the disk is missing or gives errors, or the node would not learn of the
+        // failure. So the mounts are only wanted. A node that is down finds the failure in its data directory.
+        let protection = system_protection([Path::new(destination)].into_iter().filter(|it| it.is_absolute()));
         let sandbox = format!(
             "Type=oneshot\nUser={USER}\nEnvironmentFile=-{environment}\nUMask=0077\nNoNewPrivileges=yes\nPrivateTmp=yes\n\
-             ProtectHome=yes\nProtectSystem=strict\n{writable}"
+             ProtectHome=yes\nProtectSystem={protection}\n"
         );
         let timer = |description: &str, when: &str| {
             format!(
@@ -121,21 +143,6 @@ impl Service {
             for file in ["timer", "service"].map(|kind| Path::new(UNITS).join(format!("{unit}.{kind}"))) {
                 fs::remove_file(&file).map_err(failed(&file))?;
             }
-        }
-        Ok(())
-    }
-}
-
-impl Account {
-    /// Creates a backup's folder, and gives it to this account if it is empty, or if `has_backup` says that it already
-    /// holds a backup.
-    pub fn give_backup_folder(self, folder: &Path, has_backup: bool) -> io::Result<()> {
-        fs::create_dir_all(folder)?;
-        // A folder with other content belongs to somebody else, so leave its owner alone. The first backup will show
-        // whether the service can write there.
-        if is_unused(folder)? || has_backup {
-            // A network drive may refuse the change of owner, and still let the service write.
-            let _ = self.own(&folder.canonicalize()?);
         }
         Ok(())
     }

@@ -16,19 +16,25 @@
 //! | `further` | Writes the configuration of a node that inherits another node's settings |
 //! | [`securing`], [`administrator`] | Set up TLS, logins, and the first user |
 //! | [`moving`], [`service`] | Install a node as a systemd service |
-//! | `backup_units` | Writes the systemd units of a service's backups |
+//! | [`fallback`] | Keeps a service running while it is changed |
+//! | [`node_units`], `backup_units`, `systemd` | Write a service's units |
+//! | [`account`] | Gives files to the service's user, and checks its access |
 //! | `owner` | Lets a command that runs as root work on a service's files |
 //! | `known` | Remembers nodes' directories, so that commands find them without `--dir` |
 
+pub mod account;
 pub mod administrator;
 mod backup_units;
+pub mod fallback;
 mod further;
 mod known;
 pub mod moving;
+pub mod node_units;
 mod owner;
 mod ports;
 pub mod securing;
 pub mod service;
+mod systemd;
 
 pub use further::Further;
 pub use owner::become_owner;
@@ -351,6 +357,11 @@ enum Secrecy {
     Private,
     /// Only the file's owner may read it, and it is encrypted if the node's keys are.
     Key,
+}
+
+/// Whether a folder is empty, or the top of a new file system.
+fn is_unused(folder: &Path) -> io::Result<bool> {
+    Ok(fs::read_dir(folder)?.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")))
 }
 
 fn failed(path: &Path) -> impl FnOnce(io::Error) -> SetupError + use<> {

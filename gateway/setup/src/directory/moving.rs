@@ -12,7 +12,7 @@
 
 use super::administrator::PENDING;
 use super::securing::{CA_FILE, ISSUER_FILE};
-use super::service::hidden_above;
+use super::systemd::hidden_above;
 use super::{NodeDir, SetupError, failed};
 use crate::config::{
     self, ADMINISTRATOR_FILES, KEY_COMMAND, NamedPath, NodeConfig, Purpose, named_paths, setting_in, with_settings,
@@ -112,8 +112,8 @@ impl Move {
         let below = absolute.strip_prefix(&self.from).ok().filter(|below| !below.as_os_str().is_empty());
         // A shared folder stays, because other programs know where it is. So does anything that is reached through a
         // link.
-        let is_linked = absolute.canonicalize().is_ok_and(|real| real != absolute);
-        let stays = matches!(named.purpose, Purpose::Folder | Purpose::Mount) || is_linked;
+        let is_linked = || absolute.canonicalize().is_ok_and(|real| real != absolute);
+        let stays = matches!(named.purpose, Purpose::Folder | Purpose::Mount) || is_linked();
         let path = match below.filter(|_| !stays) {
             Some(below) => {
                 self.own.insert(below.to_owned());

@@ -30,7 +30,7 @@ const MECHANISMS: &str = "sasl.enabled.mechanisms";
 /// The path of the CA's certificate for clients, relative to the configuration.
 pub(super) const CA_FILE: &str = "tls/ca.pem";
 pub(super) const ISSUER_FILE: &str = "tls/issuer.pem";
-const TOKEN_NAME: &str = "http.token";
+pub(super) const TOKEN_NAME: &str = "http.token";
 /// A mask that keeps the permissions of owner and group, and removes those of other users.
 const PRIVATE: u32 = 0o770;
 

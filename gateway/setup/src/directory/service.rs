@@ -1,46 +1,31 @@
 //! Installs a node as a systemd service.
 //!
-//! The node's unit comes with the package. This module writes the part that depends on the machine: a drop-in that
-//! lists the folders to which the node may write.
+//! The node's unit comes with the package. This module gives the node's files to the service, and starts and stops it.
 
-use super::{NodeDir, SetupError, failed};
+use super::account::Account;
+use super::systemd::{self, UNITS, escaped, hidden_above, run, write};
+use super::{NodeDir, SetupError, failed, is_unused};
 use crate::config::{KEY_COMMAND, NamedPath, Purpose, SERVICE_DIR, setting_in, variables_file};
-use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
-use std::{env, fs, io};
+use std::{env, fs};
 use waybill_node::data_dir;
-use waybill_storage::files::{self, Readers};
+use waybill_storage::files::Readers;
 use waybill_storage::text_file;
 
-pub(super) const USER: &str = "waybill";
-pub(super) const UNITS: &str = "/etc/systemd/system";
-/// What `ProtectHome` and `PrivateTmp` hide from the units.
-const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
+const UNIT: &str = "waybill-node";
 /// The variables that are copied into the service's environment, because a node that has joined through a proxy still
 /// needs it afterwards.
 const PROXY_VARIABLES: [&str; 6] = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "NO_PROXY", "no_proxy"];
 /// How long to wait for the service to become ready. The wait is limited, because a new node is ready only once the
 /// other nodes are there, which may take days.
 const START_WAIT: Duration = Duration::from_secs(60);
-pub(super) const HEADER: &str =
-    "# Written by `waybill install`, which replaces this file. Make your own changes with `systemctl edit`.\n";
 
 /// The service of one node. A machine has one without a name, and any number with names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
     name: Option<String>,
-}
-
-/// The ids of the user that services run as.
-#[derive(Clone, Copy, Debug)]
-pub struct Account {
-    user: u32,
-    group: u32,
 }
 
 impl Service {
@@ -58,9 +43,17 @@ impl Service {
         }
     }
 
+    /// Returns the service whose unit has this name, if it is a node's.
+    pub(super) fn with_unit(unit: &str) -> Option<Self> {
+        match unit.strip_prefix(UNIT)? {
+            "" => Some(Service { name: None }),
+            rest => Some(Service { name: Some(service_name(rest.strip_prefix('@')?).ok()?) }),
+        }
+    }
+
     /// The node's unit.
     pub fn unit(&self) -> String {
-        self.name.as_ref().map_or("waybill-node".into(), |name| format!("waybill-node@{name}"))
+        self.name.as_ref().map_or(UNIT.into(), |name| format!("{UNIT}@{name}"))
     }
 
     /// Where the node's configuration and keys are.
@@ -83,7 +76,7 @@ impl Service {
         self.drop_in().exists()
     }
 
-    fn drop_in(&self) -> PathBuf {
+    pub(super) fn drop_in(&self) -> PathBuf {
         Path::new(UNITS).join(format!("{}.service.d/install.conf", self.unit()))
     }
 
@@ -98,7 +91,7 @@ impl Service {
         if !rustix::process::geteuid().is_root() {
             return refused("only root can install a service: repeat this with sudo");
         }
-        if !Path::new("/run/systemd/system").exists() {
+        if !systemd::is_running() {
             return refused("systemd does not run here. `waybill secure` sets up TLS and logins without a service");
         }
         run("systemctl", &["daemon-reload"])?;
@@ -108,17 +101,7 @@ impl Service {
                 self.unit()
             ));
         }
-        // Create the user if necessary, since an installation from the release archive has not done so.
-        if run("id", &[USER]).is_err() {
-            run(
-                "useradd",
-                &["--system", "--user-group", "--home-dir", "/var/lib/waybill", "--shell", "/usr/sbin/nologin", USER],
-            )?;
-        }
-        let id = |flag| {
-            run("id", &[flag, USER])?.parse().map_err(|_| SetupError::Refused("`id` has printed no number".into()))
-        };
-        Ok(Account { user: id("-u")?, group: id("-g")? })
+        Account::of_services()
     }
 
     /// Fails for paths that the service would not see, or that cannot be written into a unit.
@@ -159,25 +142,23 @@ impl Service {
         )))
     }
 
-    /// Gives the node's files to the stopped service, and allows it to write to its folders. Returns the paths in
-    /// `outside` that the service still cannot use.
-    pub fn set_up(&self, account: Account, data: &Path, outside: &[NamedPath]) -> Result<Vec<NamedPath>, SetupError> {
-        let dir = NodeDir::new(self.dir());
+    /// Fails if the service would have to take over a folder with other files than a node's data.
+    pub fn check_data_dir(&self, data: &Path) -> Result<(), SetupError> {
+        let is_taken = data != self.data_dir() && data.exists() && !data_dir::journal(data).exists();
+        if is_taken && !is_unused(data).map_err(failed(data))? {
+            let data = data.display();
+            return Err(SetupError::Refused(format!("{data} has other files: give data.dir a folder of its own")));
+        }
+        Ok(())
+    }
+
+    /// Gives the node's files to the stopped service, and writes its drop-in. `outside` has the paths beyond its
+    /// directory.
+    pub fn set_up(&self, account: Account, data: &Path, outside: &[NamedPath]) -> Result<(), SetupError> {
         fs::create_dir_all(data).map_err(failed(data))?;
-        self.check_configuration(&dir)?;
-        if data != self.data_dir() && !data_dir::journal(data).exists() && !is_unused(data).map_err(failed(data))? {
-            return Err(SetupError::Refused(format!(
-                "{} has other files: give data.dir a folder of its own",
-                data.display()
-            )));
-        }
-        for tree in [dir.path(), data] {
-            tree.canonicalize().and_then(|tree| account.own(&tree)).map_err(failed(tree))?;
-        }
-        // Root runs the key command in this file, so the service's user must not be its owner.
-        let config = dir.config();
-        let private = fs::Permissions::from_mode(0o640);
-        lchown(&config, Some(0), None).and_then(|()| fs::set_permissions(&config, private)).map_err(failed(&config))?;
+        self.check_configuration(&NodeDir::new(self.dir()))?;
+        self.give_dir(account)?;
+        data.canonicalize().and_then(|data| account.own(&data)).map_err(failed(data))?;
 
         let environment = self.environment_file();
         if !environment.exists() {
@@ -188,31 +169,40 @@ impl Service {
             );
             write(&environment, &text, Readers::Owner)?;
         }
-        let writable = writable(outside).into_iter().map(|folder| word(&format!("-{}", folder.display())));
-        let mut lines: String = writable.map(|folder| format!("ReadWritePaths={folder}\n")).collect();
-        // This capability lets a source see whether another user's file is still open.
-        if outside.iter().any(|named| named.setting.starts_with("source.") && named.purpose == Purpose::Folder) {
-            lines += "AmbientCapabilities=CAP_LEASE\n";
-        }
-        if data != self.data_dir() {
-            let variable = word(&format!("WAYBILL_DATA_DIR={}", data.display()));
-            let path = word(&data.to_string_lossy());
-            lines += &format!("Environment={variable}\nReadWritePaths={path}\n\n[Unit]\nRequiresMountsFor={path}\n");
-        }
-        let text =
-            format!("{HEADER}[Service]\nEnvironmentFile=-{}\nStateDirectoryMode=0700\n{lines}", environment.display());
-        write(&self.drop_in(), &text, Readers::All)?;
+        let folders = outside.iter().filter(|named| matches!(named.purpose, Purpose::Folder | Purpose::State));
+        self.write_drop_in(data, &Vec::from_iter(folders.map(|named| named.path.as_path())))
+    }
 
+    /// Gives the node's directory to the stopped service. Root runs the key command in the configuration, so that file
+    /// goes to root.
+    pub(super) fn give_dir(&self, account: Account) -> Result<(), SetupError> {
+        let dir = NodeDir::new(self.dir());
+        let given = dir.path().canonicalize().and_then(|tree| account.own(&tree)).map_err(failed(dir.path()));
+        // The configuration goes back to root even after a failure, or the next run would distrust it.
+        let config = dir.config();
+        let private = fs::Permissions::from_mode(0o640);
+        lchown(&config, Some(0), None).and_then(|()| fs::set_permissions(&config, private)).map_err(failed(&config))?;
+        given
+    }
+
+    /// Returns those of the paths that the service's user cannot use.
+    pub fn unusable(account: Account, outside: &[NamedPath]) -> Vec<&NamedPath> {
         let is_usable = |named: &&NamedPath| match named.purpose {
             Purpose::Mount => true,
-            Purpose::File => account.may("-r", &named.path),
+            Purpose::File => account.can_read(&named.path),
             // A source that keeps its originals only reads, and a root may be offline.
             _ if named.setting.starts_with("source.") && named.setting.ends_with(".path") => {
-                account.may("-r", &named.path)
+                account.can_read(&named.path)
             }
-            _ => named.setting == "root.dir" || account.may("-w", &named.path),
+            _ if named.setting == "genesis" => account.can_read(&named.path),
+            _ => named.setting == "root.dir" || account.can_write(&named.path),
         };
-        Ok(outside.iter().filter(|named| !is_usable(named)).cloned().collect())
+        outside.iter().filter(|named| !is_usable(named)).collect()
+    }
+
+    /// Whether the node's process runs as this service, ready or not.
+    pub fn is_running(&self) -> Result<bool, SetupError> {
+        Ok(["running", "start", "reload"].contains(&self.property("SubState")?.as_str()))
     }
 
     /// Stops the node, if it runs as this service.
@@ -240,7 +230,7 @@ impl Service {
     }
 
     fn property(&self, name: &str) -> Result<String, SetupError> {
-        run("systemctl", &["show", "--property", name, "--value", &self.unit()])
+        systemd::property(&self.unit(), name)
     }
 
     pub(super) fn failure(&self, unit: &str, what: &str) -> SetupError {
@@ -259,68 +249,6 @@ impl Service {
     }
 }
 
-impl Account {
-    /// Returns the owner of a node's data directory, if this process runs as root and the node does not.
-    pub fn of_node(data: &Path) -> Option<Self> {
-        let found = data.metadata().ok().filter(|found| found.uid() != 0 && rustix::process::geteuid().is_root())?;
-        Some(Account { user: found.uid(), group: found.gid() })
-    }
-
-    /// Whether a file or a folder belongs to this account.
-    pub fn owns(self, path: &Path) -> bool {
-        path.metadata().is_ok_and(|found| found.uid() == self.user)
-    }
-
-    /// Gives a file, or a folder with all its content, to this account, without following links.
-    pub(super) fn own(self, path: &Path) -> io::Result<()> {
-        if path.symlink_metadata()?.is_dir() {
-            fs::read_dir(path)?.try_for_each(|entry| self.own(&entry?.path()))?;
-        }
-        lchown(path, Some(self.user), Some(self.group))
-    }
-
-    /// Runs `test` to see whether the account may access a path. All of the user's groups count if `runuser` is
-    /// available to set them.
-    fn may(self, flag: &str, path: &Path) -> bool {
-        let arguments = [OsStr::new(flag), path.as_os_str()];
-        let with_groups = Command::new("runuser").args(["-u", USER, "--", "test"]).args(arguments).status();
-        let status =
-            with_groups.or_else(|_| Command::new("test").args(arguments).uid(self.user).gid(self.group).status());
-        status.is_ok_and(|status| status.success())
-    }
-}
-
-/// Whether a folder is empty, or the top of a new file system.
-pub(super) fn is_unused(folder: &Path) -> io::Result<bool> {
-    Ok(fs::read_dir(folder)?.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")))
-}
-
-/// Returns the folders in which the service may write.
-///
-/// systemd makes each of them a mount, and a file cannot be renamed from one mount to another. The folders of one
-/// source or sink are therefore replaced by their common ancestor.
-fn writable(outside: &[NamedPath]) -> BTreeSet<&Path> {
-    let mut of_tables = BTreeMap::<_, Vec<&Path>>::new();
-    for named in outside.iter().filter(|named| matches!(named.purpose, Purpose::Folder | Purpose::State)) {
-        of_tables.entry(named.setting.split('.').take(2).collect::<Vec<_>>()).or_default().push(&named.path);
-    }
-    let mut folders = BTreeSet::new();
-    for paths in of_tables.into_values() {
-        let common = paths[0].ancestors().find(|above| paths.iter().all(|path| path.starts_with(above)));
-        match common.filter(|common| common.parent().is_some()) {
-            Some(common) => folders.extend([common]),
-            None => folders.extend(paths),
-        }
-    }
-    folders
-}
-
-/// The folder that keeps a service from seeing a path, if there is one.
-pub(super) fn hidden_above(path: &Path) -> Option<&'static str> {
-    let real = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    HIDDEN.into_iter().find(|hidden| path.starts_with(hidden) || real.starts_with(hidden))
-}
-
 /// Checks the name of a further service.
 pub fn service_name(text: &str) -> Result<String, String> {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
@@ -330,49 +258,9 @@ pub fn service_name(text: &str) -> Result<String, String> {
     }
 }
 
-/// Returns what the program prints.
-pub(super) fn run(program: &str, arguments: &[&str]) -> Result<String, SetupError> {
-    let failure =
-        |reason: &str| SetupError::Refused(format!("`{program} {}` has failed: {reason}", arguments.join(" ")));
-    let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
-    let output = output.map_err(|error| failure(&error.to_string()))?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
-        false => Err(failure(String::from_utf8_lossy(&output.stderr).trim())),
-    }
-}
-
-pub(super) fn write(path: &Path, text: &str, readers: Readers) -> Result<(), SetupError> {
-    let folder = path.parent().unwrap_or(path);
-    fs::create_dir_all(folder).and_then(|()| files::replace(path, text.as_bytes(), readers)).map_err(failed(path))
-}
-
-/// Quotes text as one word in a unit file (systemd.syntax(7)), so that no specifier in it is expanded.
-pub(super) fn word(text: &str) -> String {
-    format!("\"{}\"", escaped(text).replace('%', "%%"))
-}
-
-fn escaped(text: &str) -> String {
-    text.replace('\\', r"\\").replace('"', "\\\"")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_folders_of_one_source_share_a_mount_unless_that_would_be_the_whole_machine() {
-        let outside = [
-            ("source.1.path", "/srv/erp/out"),
-            ("source.1.move.to", "/srv/erp/sent"),
-            ("source.1.mount", "/srv"),
-            ("source.2.path", "/data/out"),
-            ("source.2.move.to", "/sent"),
-            ("ssl.crl.location", "/etc/pki/crl"),
-        ];
-        let outside = outside.map(|(setting, path)| NamedPath::of(setting, path).unwrap());
-        assert_eq!(writable(&outside), ["/data/out", "/sent", "/srv/erp"].map(Path::new).into());
-    }
 
     #[test]
     fn a_directory_has_the_service_whose_unit_looks_there() {

@@ -20,7 +20,7 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use waybill_admin::operations::files::{BYTES_AT_ONCE, FILES_AT_ONCE, Find, ReadSmall, Row, Version, unpack};
-use waybill_folders::Root;
+use waybill_folders::{Root, is_folder_marker};
 use waybill_types::digest::Hasher;
 
 struct Folder<'a> {
@@ -56,8 +56,7 @@ pub(super) async fn fetch(
     if is_dash(output) || output.is_file() {
         return Err(CliError::Usage(format!("{} is a folder: give -o a folder to write into", word(name))));
     }
-    // S3 clients mark a folder with an empty object whose name ends in a slash. Skip those markers.
-    rows.retain(|row| row.size > 0 || !row.name.ends_with('/'));
+    rows.retain(|row| !is_folder_marker(&row.name, row.size));
     rows.sort_by_key(|row| (!is_small(row), row.offset));
     let root =
         fs::create_dir_all(output).and_then(|()| Root::open(output)).map_err(|error| CliError::file(output, error))?;

@@ -233,7 +233,8 @@ fn dead_letters_wait_for_a_topic_that_takes_them_and_then_say_what_has_failed() 
     assert_eq!(worker.acknowledge(&[(0..=0, REJECT), (1..=1, RELEASE), (2..=2, ACCEPT)]), 0);
     assert_eq!((worker.fetch(500), worker.acknowledge(&[(1..=1, RELEASE)])), (vec![(1..=1, 2)], 0));
     let reason = "must have errors.deadletterqueue.group.enable=true";
-    eventually("the log says what to do", || std::fs::read_to_string(LOG).is_ok_and(|log| log.contains(reason)));
+    let is_alert = |line: &str| line.contains("dead-letters-wait") && line.contains(reason);
+    eventually("an alert says what to do", || std::fs::read_to_string(LOG).is_ok_and(|log| log.lines().any(is_alert)));
     assert_eq!((acquired(&worker.poll()), worker.position(name)), (vec![], (0, 2)));
 
     set_config(client, letters, "errors.deadletterqueue.group.enable", "true");

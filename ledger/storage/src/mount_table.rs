@@ -1,0 +1,100 @@
+//! This module reads the process's mounts, and resolves paths without asking a file server.
+//!
+//! A request to a share whose server is down can block for ever, and cannot always be interrupted. Whatever must work
+//! without a share, such as reading the configuration, must therefore not touch it at all.
+
+use crate::hint::Hint;
+use std::ffi::OsString;
+use std::fs;
+use std::path::{Component, Path, PathBuf};
+
+/// The beginnings of the types of file systems that wait for a server or a program.
+const SHARES: [&str; 10] = ["nfs", "cifs", "smb", "fuse", "autofs", "9p", "ceph", "afs", "lustre", "gpfs"];
+/// Linux follows as many links in one path.
+const LINKS_MAX: usize = 40;
+
+/// One line of proc_pid_mountinfo(5).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mount {
+    /// The folder of the file system that is mounted. It is `/`, except for a bind mount.
+    pub root: PathBuf,
+    /// Where it is mounted.
+    pub point: PathBuf,
+    /// The file system's type, such as `ext4`.
+    pub kind: String,
+}
+
+/// Returns the mounts that this process sees, or none where `/proc` is not mounted.
+pub fn mounts() -> Vec<Mount> {
+    let mountinfo = fs::read("/proc/self/mountinfo").or_log("all file systems are taken for local ones");
+    parse(&String::from_utf8_lossy(&mountinfo.unwrap_or_default()))
+}
+
+fn parse(mountinfo: &str) -> Vec<Mount> {
+    let path = |field: &str| field.replace(r"\040", " ").replace(r"\011", "\t").replace(r"\134", r"\").into();
+    let mount = |line: &str| {
+        let mut fields = line.split(' ').skip(3);
+        let root = path(fields.next()?);
+        let point = path(fields.next()?);
+        Some(Mount { root, point, kind: fields.skip_while(|field| *field != "-").nth(1)?.to_owned() })
+    };
+    mountinfo.lines().filter_map(mount).collect()
+}
+
+/// Returns an absolute path without links and without `..`. The part that lies on a share, or that does not exist, is
+/// taken as it is written.
+pub fn resolve_locally(path: &Path) -> PathBuf {
+    let is_share = |mount: &Mount| mount.point.parent().is_some() && SHARES.iter().any(|it| mount.kind.starts_with(it));
+    resolve_beside(path, &Vec::from_iter(mounts().into_iter().filter(is_share).map(|mount| mount.point)))
+}
+
+fn resolve_beside(path: &Path, shares: &[PathBuf]) -> PathBuf {
+    let reversed = |path: &Path| Vec::<OsString>::from_iter(path.components().rev().map(|it| it.as_os_str().into()));
+    let mut left = reversed(path);
+    let mut resolved = PathBuf::new();
+    let mut links = 0;
+    while let Some(part) = left.pop() {
+        if part == Component::ParentDir.as_os_str() {
+            resolved.pop();
+        } else if part != Component::CurDir.as_os_str() {
+            // Pushing the root starts the path again, as a link with an absolute target must.
+            resolved.push(part);
+            let is_local = !shares.iter().any(|share| resolved.starts_with(share));
+            if let Some(target) = (is_local && links < LINKS_MAX).then(|| resolved.read_link().ok()).flatten() {
+                resolved.pop();
+                left.extend(reversed(&target));
+                links += 1;
+            }
+        }
+    }
+    resolved
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::symlink;
+
+    #[test]
+    fn a_mount_has_any_number_of_optional_fields_and_escaped_spaces() {
+        let mounts =
+            parse("1 0 8:1 / / rw - ext4 /dev/a rw\n2 1 0:9 /a /mnt/b\\040c rw shared:1 master:2 - nfs4 nas:/ rw\n3");
+        assert_eq!(mounts[1..], [Mount { root: "/a".into(), point: "/mnt/b c".into(), kind: "nfs4".into() }]);
+        assert!(super::mounts().iter().any(|mount| mount.kind == "proc"));
+    }
+
+    #[test]
+    fn links_are_followed_up_to_a_share_and_not_on_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path().canonicalize().unwrap();
+        fs::create_dir_all(dir.join("share/deep")).unwrap();
+        symlink("share/deep", dir.join("relative")).unwrap();
+        symlink(dir.join("relative"), dir.join("absolute")).unwrap();
+        symlink("/etc", dir.join("share/away")).unwrap();
+        symlink("loop", dir.join("loop")).unwrap();
+        let resolve = |path: &str, shares: &[PathBuf]| resolve_beside(&dir.join(path), shares);
+        assert_eq!(resolve("./absolute/../away/missing", &[]), Path::new("/etc/missing"));
+        assert_eq!(resolve("./absolute/../away/missing", &[dir.join("share")]), dir.join("share/away/missing"));
+        assert_eq!(resolve("loop/a", &[]), dir.join("loop/a"));
+    }
+}
