@@ -82,6 +82,7 @@ checks! {
     SourceDeclined, "source-declined", "A reader has declined a source's topic. The originals that it lacks are kept.";
     SinkRefused, "sink-refused", "A sink has left out a file whose name is unsafe, or is taken by another file.";
     SinkPaused, "sink-paused", "A sink is full or cannot write, and will resume when it can.";
+    ReloadRefused, "reload-refused", "The configuration has a mistake. The node keeps its old sources, sinks and archive, and would not start again.";
     ReceiptArchivePaused, "receipt-archive-paused", "The receipt archive cannot be written. Deleted data stays on the nodes until it can.";
     ReceiptArchiveIncomplete, "receipt-archive-incomplete", "The receipt archive has gone on without content or evidence that this node could not get.";
     TimeStampDelayed, "time-stamp-delayed", "A day of the receipt archive has no time stamp yet, because the authority gives no valid one.";

@@ -271,9 +271,13 @@ impl Shared {
         let mut rules = self.rules.lock();
         let file = self.root.join(request.uri.path().trim_start_matches('/'));
         let has_checksum = request.headers.keys().any(|name| name.as_str().starts_with("x-amz-checksum-"));
+        let names_algorithm = request.headers.contains_key("x-amz-sdk-checksum-algorithm");
+        let is_part = request.uri.query().is_some_and(|query| query.contains("uploadId"));
+        let suits_lock = has_checksum && (names_algorithm || is_part);
         match request.method {
+            _ if names_algorithm && !has_checksum => Some((StatusCode::BAD_REQUEST, "InvalidRequest")),
             Method::GET if rules.offline.contains(&file) => Some((StatusCode::FORBIDDEN, "InvalidObjectState")),
-            Method::PUT if rules.is_locked && !has_checksum => Some((StatusCode::BAD_REQUEST, "InvalidRequest")),
+            Method::PUT if rules.is_locked && !suits_lock => Some((StatusCode::BAD_REQUEST, "InvalidRequest")),
             Method::PUT | Method::POST if rules.is_locked && file.is_file() => {
                 rules.overwrites += 1;
                 Some((StatusCode::CONFLICT, "BlobImmutableDueToPolicy"))

@@ -78,6 +78,16 @@ fn the_service_sees_shares_as_the_machine_does_and_new_folders_need_only_a_reloa
     has_alert(&machine, "sink-paused", "the service cannot see the machine's /tmp");
     machine.run("sed -i 's|/tmp/in|/home/in|' /etc/waybill/node.toml; systemctl reload waybill-node");
     has_alert(&machine, "sink-paused", "the service cannot see the machine's /home");
+
+    // The sandbox keeps the system's folders read-only until `install` has seen that the node needs one.
+    machine.run(
+        "install -d -o waybill /usr/local/in
+        sed -i 's|/home/in|/usr/local/in|' /etc/waybill/node.toml; systemctl reload waybill-node",
+    );
+    has_alert(&machine, "sink-paused", "may not write below /usr: run `waybill install` again");
+    machine.run("waybill install --no-backup");
+    send(&machine, "below-usr");
+    arrives(&machine, "/usr/local/in/below-usr");
 }
 
 #[test]
@@ -89,7 +99,19 @@ fn install_leaves_a_running_node_running_whatever_fails() {
     let process = || machine.run("systemctl is-active waybill-node; systemctl show --property MainPID waybill-node");
     let before = process();
     let hide_key = "mv /etc/waybill/keys/tls.crt.der /root; trap 'mv /root/tls.crt.der /etc/waybill/keys' EXIT";
+    machine.run("cp /etc/waybill/node.toml /root; systemd-run openssl s_server -nocert -accept 127.0.0.1:9098 -www");
+    eventually("the port is taken", LIMIT, || {
+        machine.run("cat /proc/net/tcp").contains(&format!(":{:X} ", 9098)).then_some(())
+    });
+    let with_port = |port: u16| {
+        format!(
+            "trap 'cp /root/node.toml /etc/waybill' EXIT; sed -i '1i s3.listener = \"127.0.0.1:{port}\"' /etc/waybill/node.toml
+            waybill install --no-backup"
+        )
+    };
     for (script, reason) in [
+        (with_port(9098).as_str(), "cannot listen on 127.0.0.1:9098, which s3.listener names"),
+        (&with_port(443), "may not listen on ports below 1024"),
         ("waybill install --backup /mnt/share/acme", "/mnt/share/acme cannot take backups: Read-only file system"),
         ("cd /srv; waybill install --backup ../tmp/acme", "the service cannot see /tmp"),
         (
@@ -103,7 +125,7 @@ fn install_leaves_a_running_node_running_whatever_fails() {
         assert_eq!(process(), before, "{script}");
     }
 
-    // No check foresees that the service may not listen on this port.
+    // The ports in the options are not checked in advance.
     let files = || machine.run("cd /etc/waybill; ls -l --time-style=+ . tls; cat node.toml http.token admin* tls/*");
     let before = files();
     let refusal = machine.refusal("waybill install --port 443 --no-backup --new-ca --new-password");

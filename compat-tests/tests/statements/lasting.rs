@@ -97,10 +97,13 @@ fn time_stamps_are_checked_on_arrival_and_the_readme_verifies_them_after_ten_yea
         eventually("the first time stamp", LIMIT, || is_stamped(days[0]));
         assert!(acme.says("config check").contains("time stamps are not checked"));
 
+        append(&acme, "timestamp.ca.file = 'authority.pem'");
+        acme.hang_up();
+        assert!(alerts::expect(&acme.http(), "reload-refused", Some("acme")).to_string().contains("authority.pem"));
+
         acme.terminate();
         days[1..].iter().for_each(|day| begin_day(day));
         fs::copy(authority.certificate("root"), acme.path("node/authority.pem")).unwrap();
-        append(&acme, "timestamp.ca.file = 'authority.pem'");
         acme.start();
         let alert = alerts::expect(&acme.http(), "time-stamp-delayed", Some("acme")).to_string();
         assert!(alert.contains("its intermediate CAs") && is_stamped(days[1]).is_none(), "{alert}");

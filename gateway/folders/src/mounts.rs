@@ -1,11 +1,14 @@
 //! Checks mount points, so that an empty mount point is not mistaken for its disk. All calls block.
 
-use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
+use rustix::fs::{AtFlags, CWD, StatVfsMountFlags, StatxAttributes, StatxFlags};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use waybill_storage::mount_table::{self, Mount};
+
+/// The folders that `ProtectSystem=full` makes read-only.
+const SYSTEM_TREES: [&str; 4] = ["/usr", "/boot", "/efi", "/etc"];
 
 /// Fails unless something is mounted at this path.
 pub(crate) fn require(point: &Path) -> io::Result<()> {
@@ -22,15 +25,31 @@ pub(crate) fn require(point: &Path) -> io::Result<()> {
 /// were written there would reach nobody, and would be deleted when the service stops.
 pub(crate) fn require_shared(path: &Path) -> io::Result<()> {
     static HIDDEN: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
-        // A process that a service's shell has started shares its folders with the programs beside it.
-        let is_service = std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|id| id == std::process::id().to_string());
-        let covers = mount_table::mounts().into_iter().filter(|mount| is_service && is_cover(mount));
+        let covers = mount_table::mounts().into_iter().filter(|mount| is_service() && is_cover(mount));
         covers.map(|mount| mount.point).collect()
     });
     HIDDEN.iter().find(|hidden| path.starts_with(hidden)).map_or(Ok(()), |hidden| {
         let hidden = hidden.display();
         Err(io::Error::other(format!("the service cannot see the machine's {hidden}: choose a place such as /srv")))
     })
+}
+
+/// Fails like [`require_shared`], and also if systemd has made the path read-only for this process.
+pub(crate) fn require_writable(path: &Path) -> io::Result<()> {
+    require_shared(path)?;
+    let Some(tree) = SYSTEM_TREES.into_iter().find(|tree| path.starts_with(tree)) else { return Ok(()) };
+    let nearest = path.ancestors().find_map(|above| rustix::fs::statvfs(above).ok());
+    if is_service() && nearest.is_some_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY)) {
+        let remedy = "run `waybill install` again, or choose a place such as /srv";
+        return Err(io::Error::other(format!("the service may not write below {tree}: {remedy}")));
+    }
+    Ok(())
+}
+
+/// Whether systemd has started this very process. One that a service's shell has started shares its folders with the
+/// programs beside it.
+fn is_service() -> bool {
+    std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|id| id == std::process::id().to_string())
 }
 
 /// Whether this is a mount of `PrivateTmp` or `ProtectHome`.

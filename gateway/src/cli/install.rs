@@ -149,7 +149,9 @@ fn restart(dir: &NodeDir, service: &Service, account: Account, out: &Output) -> 
 fn go_back(fallback: Fallback, account: Account, error: SetupError) -> CliError {
     let outcome = match fallback.go_back(account) {
         Ok(()) => "The node runs again with the settings that it had before this command".into(),
-        Err(again) => format!("The node's earlier settings are back, but it does not run with those either: {again}"),
+        Err(again) => {
+            format!("Its files are as they were before this command, but it does not start with those either: {again}")
+        }
     };
     SetupError::Refused(format!("{error}\n{outcome}")).into()
 }
@@ -237,7 +239,11 @@ impl Arguments {
             let unit = service.unit();
             SetupError::Refused(format!("{reason}\n{unit} would not start again, so it was left running as it is"))
         };
-        dir.load()?.prepare().map_err(|mistakes| refused(mistakes.to_string()))?;
+        let config = dir.load()?;
+        let prepared = config.prepare().map_err(|mistakes| refused(mistakes.to_string()))?;
+        if let Some(reason) = service.why_it_cannot_listen(&config.addresses(&prepared))? {
+            Err(refused(reason))?;
+        }
         let files = planned.outside.iter().filter(|named| named.purpose == Purpose::File && named.path.exists());
         let files = files.map(|named| (named.setting.as_str(), named.path.clone())).chain(self.given_files());
         // The service is about to get all files in its own directory.

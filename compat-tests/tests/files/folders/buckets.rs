@@ -4,6 +4,7 @@
 
 use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::organisations::Organisations;
+use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{alerts, turn};
 use waybill_test_servers::s3::{BUCKET, Fault, S3};
 
@@ -58,6 +59,31 @@ fn objects_go_from_bucket_to_bucket_also_after_either_has_failed() {
     story.has(theirs.join("in/März/50% #1"), &large[..=MIB]);
     assert_eq!(["files_sent_total", "files_dropped_total withdrawn"].map(|it| story.metric("acme", it)), [0, 0]);
     assert_eq!(servers[1].objects("in").len(), 3);
+}
+
+#[test]
+fn a_sink_keeps_its_order_through_an_outage_of_its_bucket() {
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
+    let mut story = Story::new(&organisations);
+    let s3 = S3::start();
+    s3.set_fault(Some(Fault::Refuses(&["PUT"])));
+    organisations
+        .configure("globex", &format!("[[sink]]\ntopic = 'orders'\npath = 's3://{BUCKET}'\norder.timeout.ms = 1"));
+    story.start(&["acme"]);
+    let globex = organisations.spawn_with("globex", &s3.variables().each_ref().map(|(name, it)| (*name, it.as_str())));
+    globex.wait_until_ready();
+    story.nodes.push(globex);
+    let names = ["a.csv", "b.csv", "c.done"];
+    names.iter().for_each(|name| story.deliver("orders", name, name));
+    // Each attempt makes five requests, so the file has failed several times by now.
+    eventually("the sink has tried again", LIMIT, || (s3.requests("PUT") > 15).then_some(()));
+    s3.set_fault(None);
+
+    let objects = names.map(|name| s3.root().join(BUCKET).join(name));
+    objects.iter().zip(names).for_each(|(object, name)| story.has(object, name));
+    assert!(objects.map(|object| object.metadata().unwrap().modified().unwrap()).is_sorted());
+    assert!(story.metric("globex", "waybill_alerts_total file-stuck") == 0);
 }
 
 #[test]

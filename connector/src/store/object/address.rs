@@ -4,6 +4,7 @@
 //! own tools use ([`VARIABLES`]). If they give no credentials, the machine's or container's credentials are used.
 
 use super::requests::Clients;
+use hyper::header::{HeaderName, HeaderValue};
 use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
@@ -15,6 +16,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use url::Url;
 use waybill_transport::http::client::Proxies;
+
+const ANNOUNCEMENT: (HeaderName, HeaderValue) =
+    (HeaderName::from_static("x-amz-sdk-checksum-algorithm"), HeaderValue::from_static("SHA256"));
+
+/// What an S3 client says about the content that it uploads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Checksums {
+    None,
+    /// Each upload has its SHA-256 hash.
+    Sent,
+    /// Each request also names that algorithm, which S3's documentation demands of an upload under an object lock.
+    /// `object_store` can add a header only to all requests, and S3 refuses this one where no checksum comes with it.
+    Announced,
+}
 
 /// The environment variables that are read, and the `object_store` setting for each.
 const VARIABLES: &[(Kind, &[(&str, &str)])] = &[
@@ -150,16 +165,22 @@ impl BucketAddress {
     /// Its uploads have no checksums, so S3 refuses them in a bucket with an object lock. That is intended: nothing
     /// could be erased there.
     pub fn connect(&self) -> Result<(Arc<dyn ObjectStore>, Path), String> {
-        self.build(false).map(|(client, prefix)| (client as _, prefix))
+        self.build(Checksums::None).map(|(client, prefix)| (client as _, prefix))
     }
 
     /// Builds a client for a source, a sink or a receipt archive. It can list objects page by page, and write to a
     /// bucket with an object lock.
     pub fn connect_for_files(&self) -> Result<(Arc<dyn BucketClient>, Path), String> {
-        self.build(self.allows_checksums)
+        self.build(Checksums::Sent)
     }
 
-    fn build(&self, sends_checksums: bool) -> Result<(Arc<dyn BucketClient>, Path), String> {
+    /// Builds a client that must be used only to upload such files in a single request.
+    pub fn connect_for_whole_files(&self) -> Result<Arc<dyn ObjectStore>, String> {
+        self.build(Checksums::Announced).map(|(client, _)| client as _)
+    }
+
+    fn build(&self, checksums: Checksums) -> Result<(Arc<dyn BucketClient>, Path), String> {
+        let checksums = if self.allows_checksums { checksums } else { Checksums::None };
         let url = self.url.as_str();
         // Keep retries short: callers have their own timeouts and retries.
         let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };
@@ -173,7 +194,12 @@ impl BucketAddress {
                 // Objects are deleted one at a time anyway, and some servers lack the bulk API.
                 let builder = AmazonS3Builder::new().with_disable_bulk_delete(true).with_http_connector(clients);
                 // The request's signature needs this hash anyway.
-                let builder = if sends_checksums { builder.with_checksum_algorithm(Checksum::SHA256) } else { builder };
+                let builder = match checksums {
+                    Checksums::None => builder,
+                    Checksums::Sent | Checksums::Announced => builder.with_checksum_algorithm(Checksum::SHA256),
+                };
+                let announcement = (checksums == Checksums::Announced).then_some(ANNOUNCEMENT);
+                let client = client.with_default_headers(announcement.into_iter().collect());
                 let builder = builder.with_client_options(client).with_retry(retry).with_url(url);
                 let builder = self.known().fold(builder, |builder, (key, value)| builder.with_config(key, value));
                 builder.build().map(|store| Arc::new(store) as _)

@@ -7,6 +7,17 @@ use std::iter::successors;
 
 /// The codes with which S3 and Azure refuse to read an object in an offline tier.
 const OFFLINE: [&str; 3] = ["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"];
+/// The codes with which S3, Azure and Google refuse every request, whichever object it is for.
+const OF_WHOLE_BUCKET: [&str; 8] = [
+    "NoSuchBucket",
+    "ContainerNotFound",
+    "AuthenticationFailed",
+    "ExpiredToken",
+    "InvalidAccessKeyId",
+    "InvalidToken",
+    "RequestTimeTooSkewed",
+    "SignatureDoesNotMatch",
+];
 const CODE_BYTES_MAX: usize = 64;
 
 /// A bucket's answer to a request that has failed. It leaves out the bucket's message, which may quote a key.
@@ -29,6 +40,13 @@ impl Refusal {
     /// Whether the object exists, but must be restored from an offline tier before it can be read.
     pub fn is_offline(&self) -> bool {
         self.code.as_deref().is_some_and(|code| OFFLINE.contains(&code))
+    }
+
+    /// Whether the store is down, overloaded or full, or rejects our credentials, so that another object would fare no
+    /// better. A denial or an internal error may well concern only one key.
+    pub fn concerns_whole_bucket(&self) -> bool {
+        matches!(self.status, 401 | 429 | 502..=504 | 507)
+            || self.code.as_deref().is_some_and(|code| OF_WHOLE_BUCKET.contains(&code))
     }
 }
 

@@ -4,7 +4,9 @@ use super::{ListedEntry, Stamp, changed, is_folder_marker, unless_absent};
 use crate::root::{check_name, is_temporary};
 use bytes::Bytes;
 use object_store::path::Path;
-use object_store::{Attribute, Error, GetOptions, GetResult, ObjectMeta, ObjectStore, ObjectStoreExt};
+use object_store::{
+    Attribute, Error, GetOptions, GetResult, ObjectMeta, ObjectStore, ObjectStoreExt, PutOptions, PutPayload,
+};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::Arc;
@@ -29,6 +31,8 @@ pub struct Bucket {
     pub(super) name: String,
     pub(super) address: BucketAddress,
     pub(crate) store: Arc<dyn BucketClient>,
+    /// The client for uploads in a single request.
+    uploader: Arc<dyn ObjectStore>,
     prefix: Path,
     requests: Semaphore,
 }
@@ -38,7 +42,8 @@ impl Bucket {
         let name = Vec::from_iter(address.split('/').take(3)).join("/");
         let address = BucketAddress::new(address, environment)?;
         let (store, prefix) = address.connect_for_files()?;
-        Ok(Bucket { name, address, store, prefix, requests: Semaphore::new(REQUESTS_MAX) })
+        let uploader = address.connect_for_whole_files()?;
+        Ok(Bucket { name, address, store, uploader, prefix, requests: Semaphore::new(REQUESTS_MAX) })
     }
 
     pub(super) fn contains(&self, other: &Bucket) -> bool {
@@ -57,6 +62,11 @@ impl Bucket {
     pub(crate) async fn ask<T>(&self, request: impl Future<Output = Result<T, Error>>) -> io::Result<T> {
         let _turn = self.requests.acquire().await;
         request.await.map_err(without_key)
+    }
+
+    /// Uploads an object in a single request.
+    pub(crate) async fn put(&self, key: &Path, content: PutPayload, options: PutOptions) -> io::Result<()> {
+        self.ask(self.uploader.put_opts(key, content, options)).await.map(drop)
     }
 
     /// Lists all objects below the prefix, except the markers of folders. A name may be one that no file can have.
@@ -183,10 +193,29 @@ struct Offline(Refusal);
 
 impl std::error::Error for Offline {}
 
+/// Whether a request has failed for a reason that concerns all objects of the bucket.
+pub(crate) fn is_outage(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<Outage>())
+}
+
+#[derive(Debug, derive_more::Display)]
+struct Outage(io::Error);
+
+impl std::error::Error for Outage {}
+
 /// Converts the client's error into a message of our own, because the client's messages quote keys, which must not be
 /// logged.
 fn without_key(error: Error) -> io::Error {
     let refusal = Refusal::of(&error);
+    let is_outage = match &refusal {
+        Some(refusal) => refusal.concerns_whole_bucket(),
+        None => matches!(error, Error::Generic { .. }),
+    };
+    let described = describe(error, refusal);
+    if is_outage { io::Error::new(described.kind(), Outage(described)) } else { described }
+}
+
+fn describe(error: Error, refusal: Option<Refusal>) -> io::Error {
     let quoted = refusal.as_ref().map(|refusal| format!(" ({refusal})")).unwrap_or_default();
     match (error, refusal) {
         (_, Some(refusal)) if refusal.is_offline() => io::Error::new(ErrorKind::PermissionDenied, Offline(refusal)),

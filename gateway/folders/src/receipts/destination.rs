@@ -285,10 +285,10 @@ impl NewFile {
             }
             NewFile::InBucket { bucket, key, name, metadata, upload, part, .. } => {
                 let written = match upload {
-                    None => bucket.ask(bucket.store.put_opts(&key, part.into(), metadata.into())).await,
+                    None => bucket.put(&key, part.into(), metadata.into()).await,
                     Some(mut upload) => {
                         bucket.ask(upload.put_part(part.into())).await?;
-                        bucket.ask(upload.complete()).await
+                        bucket.ask(upload.complete()).await.map(drop)
                     }
                 };
                 match written {
@@ -316,7 +316,7 @@ impl NewFile {
 
 fn create(folder: &Folder, mount: Option<PathBuf>) -> io::Result<()> {
     let path = folder.resolved();
-    mounts::require_shared(&path)?;
+    mounts::require_writable(&path)?;
     mount.or_else(|| mounts::missing_above(&path)).iter().try_for_each(|point| mounts::require(point))?;
     // The archive may hold records' content, which other users of the machine must not read.
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o770).create(&folder.path);

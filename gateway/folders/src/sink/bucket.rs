@@ -11,7 +11,7 @@ use crate::session::Failure;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt};
-use object_store::{MultipartUpload, ObjectStoreExt, PutPayload};
+use object_store::{MultipartUpload, ObjectStoreExt, PutOptions, PutPayload};
 use std::io::{self, ErrorKind};
 use waybill_broker::files::{File, PARTS_MAX};
 
@@ -43,7 +43,7 @@ impl Sink {
     async fn write_object(&self, bucket: &Bucket, it: &Admitted) -> Result<(), Setback> {
         put(bucket, it).await.map_err(|failure| match failure {
             // `NotFound` on a write means that the bucket itself is missing.
-            Failure::Storage(error) if error.kind() == ErrorKind::NotFound => Setback::Stalled(error),
+            Failure::Storage(error) if error.kind() == ErrorKind::NotFound => Setback::Paused(error),
             Failure::Storage(error) => error.into(),
             Failure::Topic(error) => error.into(),
         })?;
@@ -57,7 +57,7 @@ async fn put(bucket: &Bucket, Admitted { file, name, replaces, .. }: &Admitted) 
     let size = file.manifest.size;
     if size <= GROUP_BYTES {
         let content: Vec<_> = file.read(0..size).try_collect().await?;
-        return Ok(bucket.ask(bucket.store.put(&key, PutPayload::from_iter(content))).await.map(drop)?);
+        return Ok(bucket.put(&key, PutPayload::from_iter(content), PutOptions::default()).await?);
     }
     let part_bytes = GROUP_BYTES.max(size.div_ceil(PARTS_MAX.into()));
     if part_bytes > PART_BYTES_MAX {

@@ -127,7 +127,7 @@ impl Disk {
     fn check_mounts(&self, state: &State) -> io::Result<()> {
         let mut last_mount = self.last_mount.lock();
         let path = self.folder.resolved();
-        mounts::require_shared(&path)?;
+        mounts::require_writable(&path)?;
         let remembered = read_path(state, Row::MountPoint)?;
         match &self.mount {
             Some(mount) => mounts::require(mount)?,

@@ -59,6 +59,7 @@ use waybill_types::{Offset, OrgId, codec_struct, hex};
 
 const PAGE_MAX: usize = 512;
 const RECOVER_EVERY: Duration = Duration::from_secs(1);
+const IS_PAUSED: &str = "the sink is paused: see `waybill alerts`";
 
 struct Sink {
     session: Session,
@@ -293,7 +294,7 @@ impl SinkView for Sink {
         };
         let reason = match self.is_recovered.load(Ordering::Relaxed) {
             true => "it is being written, or waits for an earlier file",
-            false => "the sink is paused: see `waybill alerts`",
+            false => IS_PAUSED,
         };
         let queued = || Event { time_ms: waiting.time_ms, stage: Stage::Waiting, reason: reason.into() };
         Some(waiting.event.clone().unwrap_or_else(queued))

@@ -2,6 +2,7 @@
 //! aside with an alert.
 
 use super::{Sink, Target};
+use crate::medium::bucket::is_outage;
 use crate::session::Failure;
 use crate::state::Row;
 use std::io::{self, ErrorKind};
@@ -37,7 +38,7 @@ pub(super) enum Setback {
     Unread(FileError),
     /// The folder or bucket has failed to store this file.
     Stalled(io::Error),
-    /// The folder cannot store any file, so stepping aside would not help.
+    /// The folder or bucket cannot store any file, so stepping aside would not help.
     Paused(io::Error),
 }
 
@@ -50,6 +51,7 @@ impl From<FileError> for Setback {
 impl From<io::Error> for Setback {
     fn from(error: io::Error) -> Self {
         match error.kind() {
+            _ if is_outage(&error) => Setback::Paused(error),
             ErrorKind::AlreadyExists | ErrorKind::IsADirectory => {
                 Setback::Taken("its name is taken by a local file, a folder, a link or another sender's file")
             }

@@ -4,7 +4,7 @@
 //! left out. The organisation's nodes then keep the file until it is written.
 
 use super::unwritten::UnwrittenFile;
-use super::{PAGE_MAX, Sink};
+use super::{IS_PAUSED, PAGE_MAX, Sink};
 use crate::session::Failure;
 use crate::state::Row;
 use std::collections::BTreeSet;
@@ -158,7 +158,9 @@ impl Sink {
             unwritten.iter().find(|(_, it)| it.event.as_ref().is_none_or(|event| event.stage != Stage::Refused));
         let wait = oldest.map(|(offset, UnwrittenFile { sender, event, .. })| {
             let sink = &self.settings.medium;
-            let cause = event.as_ref().map_or("it has not arrived whole", |event| &event.reason);
+            let is_recovered = self.is_recovered.load(Ordering::Relaxed);
+            let untried = if is_recovered { "it has not arrived whole" } else { IS_PAUSED };
+            let cause = event.as_ref().map_or(untried, |event| &event.reason);
             (
                 offset.unsigned_abs(),
                 format!("the sink {sink} waits for the file of {sender} at offset {offset}: {cause}"),

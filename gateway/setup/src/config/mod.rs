@@ -274,6 +274,11 @@ impl NodeConfig {
         self.process.check_ports(&[self.client_ports(), self.process.listeners(None)].concat())
     }
 
+    /// Returns all addresses on which the node listens, each with its setting.
+    pub fn addresses(&self, prepared: &Prepared) -> Vec<(&'static str, &Address)> {
+        [self.client_ports(), self.process.listeners(Some(prepared.ports))].concat()
+    }
+
     fn client_ports(&self) -> Vec<checks::Listening<'_>> {
         let mut clients: Vec<_> = self.listeners.iter().map(|listener| ("listeners", &listener.bind)).collect();
         clients.extend(self.web.listener.iter().map(|address| ("web.listener", address)));

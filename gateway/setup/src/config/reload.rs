@@ -8,6 +8,7 @@ use waybill_auth::Logins;
 use waybill_auth::certificates::Trust;
 use waybill_broker::broker::Broker;
 use waybill_folders::Folders;
+use waybill_ledger::findings::{Check, Finding, Subject};
 
 /// Reloads the settings for clients' certificates, and their files. If the configuration has a mistake, the files are
 /// still reloaded under the old settings, so that an unrelated mistake cannot delay a revocation.
@@ -40,7 +41,7 @@ fn replace_trust(logins: &Logins, loaded: Result<Trust, String>) {
     }
 }
 
-/// Reloads the sources and sinks. If the configuration has a mistake, they keep running unchanged.
+/// Reloads the sources and sinks. If the configuration has a mistake, they keep running unchanged, with an alert.
 pub fn reload_folders(config_file: &Path, is_connector: bool, broker: &Broker, running: &Folders) {
     let loaded = match is_connector {
         true => ConnectorConfig::load(config_file).map(|config| config.process),
@@ -56,6 +57,11 @@ pub fn reload_folders(config_file: &Path, is_connector: bool, broker: &Broker, r
             running.reload(config.folders);
             tracing::info!(sources, sinks, "the sources and sinks were reloaded");
         }
-        Err(mistakes) => tracing::error!(%mistakes, "the sources and sinks were not reloaded: keeping the old ones"),
+        Err(mistakes) => {
+            tracing::error!(%mistakes, "the sources and sinks were not reloaded: keeping the old ones");
+            // `systemctl reload` reports success as soon as it has sent its signal.
+            let finding = Finding::failed(Check::ReloadRefused, Subject::Node(broker.ledgers.node));
+            broker.alerts.raise(finding.with("reason", mistakes));
+        }
     }
 }

@@ -71,7 +71,8 @@ impl Service {
         let mut mounts = String::new();
         if folder.is_absolute() {
             let real = resolve_locally(folder);
-            let above = folder.ancestors().chain(real.ancestors()).filter(|above| above.parent().is_some());
+            let above = folder.ancestors().chain(real.ancestors().filter(|above| !folder.starts_with(above)));
+            let above = above.filter(|above| above.parent().is_some());
             let mut arguments = vec!["--path", "--suffix=mount"];
             arguments.extend(above.filter_map(Path::to_str).filter(|above| !above.contains("/..")));
             mounts = run("systemd-escape", &arguments)?;

@@ -34,6 +34,7 @@ mod owner;
 mod ports;
 pub mod securing;
 pub mod service;
+mod sockets;
 mod systemd;
 
 pub use further::Further;

@@ -94,10 +94,11 @@ fn update(service: &Service) -> Result<(), SetupError> {
 
 fn private_mounts_warning(unit: &str, own: &Path) -> Result<Option<String>, SetupError> {
     let listed = property(unit, "ReadWritePaths")?;
-    let has_others = listed.split_whitespace().any(|path| !Path::new(path.trim_start_matches('-')).starts_with(own));
-    Ok(has_others.then(|| {
+    let is_added = |path: &&str| !Path::new(path.trim_start_matches('-')).starts_with(own);
+    let added = Vec::from_iter(listed.split_whitespace().filter(is_added)).join(" ");
+    Ok((!added.is_empty()).then(|| {
         format!(
-            "{unit} has ReadWritePaths={listed}, and so misses it when a share there is unmounted or replaced. It no longer \
+            "{unit} has ReadWritePaths={added}, and so misses it when a share there is unmounted or replaced. It no longer \
              needs the lines that you have added: remove them with `systemctl edit {unit}`"
         )
     }))

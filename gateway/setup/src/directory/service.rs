@@ -229,7 +229,7 @@ impl Service {
         Ok(false)
     }
 
-    fn property(&self, name: &str) -> Result<String, SetupError> {
+    pub(super) fn property(&self, name: &str) -> Result<String, SetupError> {
         systemd::property(&self.unit(), name)
     }
 

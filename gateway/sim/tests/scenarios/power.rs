@@ -36,3 +36,34 @@ fn a_lone_replica_signs_the_same_checkpoints_after_a_power_cut() {
         sim.settle();
     });
 }
+
+#[test]
+#[ignore = "slow: takes several processor seconds"]
+fn a_power_cut_while_a_payload_is_overwritten_neither_saves_it_nor_harms_its_neighbours() {
+    const ROUNDS: i64 = 24;
+    scenario(|sim| {
+        sim.two_companies();
+        sim.share("acme", "orders", &[], &["globex"]);
+        // With this much beside it, a payload is overwritten where it is, and its segment stays.
+        let neighbour = format!("a={}", "x".repeat(600_000));
+        for round in 0..ROUNDS {
+            let secret = format!("secret-{round}-of-many");
+            [&neighbour, &format!("b={secret}"), &neighbour].iter().for_each(|it| sim.send("acme", "orders", it));
+            sim.has_signed("acme", "orders", 3 * round + 2, "received globex");
+            // Each round cuts the power one sync later. The nodes look for erasures within a second.
+            sim.slow_down_disk("globex", Duration::from_millis(100));
+            sim.erase("acme", "orders", 3 * round + 1);
+            sim.sleep(Duration::from_millis(600 + 100 * round as u64));
+            sim.power_cut("globex");
+            sim.slow_down_disk("globex", Duration::ZERO);
+            sim.start(&["globex"]);
+            sim.eventually("the bytes are gone", |sim| match sim.is_on_disk("globex", &secret) {
+                true => Err(secret.clone()),
+                false => Ok(()),
+            });
+        }
+        sim.kill("acme");
+        let kept = (0..3 * ROUNDS).filter(|offset| offset % 3 != 1).map(|offset| format!("{offset}:{neighbour}"));
+        sim.reads("globex", "orders", &Vec::from_iter(kept).join(" "));
+    });
+}
