@@ -70,8 +70,8 @@ fn a_sink_keeps_its_order_through_an_outage_of_its_bucket() {
     s3.set_fault(Some(Fault::Refuses(&["PUT"])));
     organisations
         .configure("globex", &format!("[[sink]]\ntopic = 'orders'\npath = 's3://{BUCKET}'\norder.timeout.ms = 1"));
-    story.start(&["acme"]);
     let globex = organisations.spawn_with("globex", &s3.variables().each_ref().map(|(name, it)| (*name, it.as_str())));
+    story.start(&["acme"]);
     globex.wait_until_ready();
     story.nodes.push(globex);
     let names = ["a.csv", "b.csv", "c.done"];
