@@ -333,6 +333,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         liveness: liveness.clone(),
         findings: findings.clone(),
         diverged: Arc::default(),
+        left_behind: Arc::default(),
     };
     let extract_follower = extract::Follower {
         network: network.clone(),

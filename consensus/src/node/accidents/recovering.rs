@@ -121,6 +121,12 @@ impl Node {
         self.0.oversight.diverged()
     }
 
+    /// The ledgers whose takeover has left out blocks of this node, and whose successor does not let it follow. This
+    /// node stays on those branches.
+    pub fn left_behind(&self) -> Vec<Diverged> {
+        self.0.oversight.left_behind()
+    }
+
     /// The ledgers that our organisation sequences alone, and whose time is ahead of the clock.
     pub fn ledgers_ahead(&self) -> Vec<LedgerId> {
         self.0.oversight.ahead().into_iter().map(|replica| replica.ledger).collect()

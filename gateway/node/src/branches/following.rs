@@ -1,6 +1,6 @@
 //! Decides when a running node leaves a branch, and restarts the node to rewind its ledgers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -178,6 +178,7 @@ impl Follower {
     async fn run(self: Arc<Self>) {
         let failures = LogLimiter::default();
         let mut old_releases = OldReleases::new();
+        let mut shown = BTreeSet::new();
         loop {
             waybill_tasks::tick(LOOK_EVERY).await;
             let rounds = [
@@ -185,6 +186,7 @@ impl Follower {
                 self.branches.destroy_exported().await,
                 if self.keeps_erased { Ok(()) } else { self.branches.carry_out_erasures().await },
                 self.look().await,
+                self.note_branches_of_former_topics(&mut shown).await,
                 self.branches.tell_successors().await,
                 self.branches.submit_repeated_receipts().await,
                 self.branches.hear_partners(self.catch_up.is_confirmed(), &mut old_releases).await,
@@ -212,6 +214,21 @@ impl Follower {
         let leaves = blocking(move || hearing::answer(&node, &from.org, &question, extract.as_deref())).await;
         let leaves = leaves.inspect_err(|error| tracing::error!(%error, "a successor is not shown its lost entries"));
         Some(leaves.ok().to_bytes())
+    }
+
+    /// Notes for their successors the restrictions in the branches on which we stay as a former reader. Nobody else may
+    /// know of those erasures. `shown` has the ledgers for which that is done.
+    async fn note_branches_of_former_topics(&self, shown: &mut BTreeSet<LedgerId>) -> Result<(), Failure> {
+        for Diverged { takeover, shared, .. } in self.node().left_behind() {
+            let ledger = takeover.last.ledger;
+            let Some(replica) = self.node().replica(ledger).filter(|_| !shown.contains(&ledger)) else { continue };
+            let node = self.node().clone();
+            let certified = takeover.certified;
+            let branch = blocking(move || Branch::of_takeover(&node, &replica.reader, shared, certified)).await?;
+            self.branches.note_restrictions(takeover.successor.node, branch).await?;
+            shown.insert(ledger);
+        }
+        Ok(())
     }
 
     async fn look(&self) -> Result<(), Failure> {

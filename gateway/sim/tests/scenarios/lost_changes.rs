@@ -396,6 +396,32 @@ fn a_revoked_supplier_that_stays_on_a_branch_carries_out_later_erasures_and_keep
 }
 
 #[test]
+fn a_revoked_supplier_shows_the_erasure_that_only_its_branch_has() {
+    scenario(|sim| {
+        hub(sim, true);
+        sim.grant("acme", "globex", "orders");
+        sim.create("acme", "orders", &[]);
+        ["a=erased-in-the-branch", "b=survives"].into_iter().for_each(|record| sim.send("acme", "orders", record));
+        sim.has_signed("acme", "orders", 1, "received globex");
+        sim.back_up("acme");
+        sim.erase("acme", "orders", 0);
+        sim.has_signed("acme", "orders", 0, "destroyed globex");
+        sim.revoke("acme", "globex", "orders");
+        sim.sleep(Duration::from_secs(5));
+        sim.stop("globex");
+
+        sim.lose_disk("acme");
+        sim.recover("acme", "--backup acme.backup --lose-changes --gap 1");
+        sim.waybill("acme", "restore --confirm --except globex:orders");
+        sim.reads("acme", "orders", "0:a=erased-in-the-branch 1:b=survives");
+        sim.spawn("globex");
+        follow(sim, "globex");
+        forgets(sim, "acme", "erased-in-the-branch");
+        sim.reads("acme", "orders", "1:b=survives");
+    });
+}
+
+#[test]
 fn a_retention_that_the_buyer_had_lifted_deletes_nothing_after_its_restore() {
     lifts_retention(true, false);
 }

@@ -61,6 +61,7 @@ pub(crate) struct Context {
     pub liveness: Arc<Liveness>,
     pub findings: Findings,
     pub diverged: Arc<Mutex<BTreeMap<LedgerId, Diverged>>>,
+    pub left_behind: Arc<Mutex<BTreeMap<LedgerId, Diverged>>>,
 }
 
 /// The running jobs.
@@ -138,6 +139,11 @@ impl Oversight {
     /// See [`Node::diverged`](crate::node::Node::diverged).
     pub fn diverged(&self) -> Vec<Diverged> {
         self.context.diverged.lock().values().cloned().collect()
+    }
+
+    /// See [`Node::left_behind`](crate::node::Node::left_behind).
+    pub fn left_behind(&self) -> Vec<Diverged> {
+        self.context.left_behind.lock().values().cloned().collect()
     }
 }
 

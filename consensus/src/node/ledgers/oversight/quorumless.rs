@@ -3,7 +3,8 @@
 //! A ledger is *quorumless* if its replicas all belong to one organisation, which has dismissed so many of them that no
 //! quorum is left. Those replicas can no longer announce anything, so every node that keeps such a ledger polls the
 //! organisation's nodes until one has [taken it over](super::takeover). Each side then learns whether the takeover has
-//! left certified blocks out.
+//! left certified blocks out. A former reader cannot follow, but learns of a takeover that has left out its blocks, so
+//! that it can show the successor the erasures in them.
 //!
 //! The system ledger is treated in the same way while no quorum of its replicas responds. Any node of the core may have
 //! re-created it.
@@ -119,7 +120,12 @@ async fn look_for_successor(context: &Context, replica: ReplicaHandle, lost: Arc
     for node in nodes.into_iter().filter(|node| responding.contains(node)) {
         let Ok(TakeoverStatus { takeover, height }) = takeover_at(context, node, &replica).await else { continue };
         if let Some(takeover) = takeover {
-            return follow(context, node, &replica, takeover).await;
+            if height > takeover.last.height {
+                context.left_behind.lock().remove(&replica.ledger);
+                return follow(context, node, &replica, takeover).await;
+            }
+            stay_behind(context, &replica, takeover);
+            continue;
         }
         // Our copy may merely be so old that all its replicas have been replaced since. For a private topic, no other
         // ledger would tell us that.
@@ -175,6 +181,15 @@ async fn follow(context: &Context, node: NodeId, replica: &ReplicaHandle, takeov
     context.diverged.lock().insert(replica.ledger, Diverged { takeover, shared, extract: None });
 }
 
+/// Notes a takeover after which we are shown no blocks, if our ledger goes on from its last block.
+fn stay_behind(context: &Context, replica: &ReplicaHandle, takeover: Takeover) {
+    let shared = takeover.last.height;
+    if shared < replica.reader.executed_height() && header_at(context, replica, shared).as_ref() == Some(&takeover.last)
+    {
+        context.left_behind.lock().insert(replica.ledger, Diverged { takeover, shared, extract: None });
+    }
+}
+
 /// Asks a node how far it has a ledger, and tells it how far we have it.
 pub(super) async fn ask(
     context: &Context,
@@ -187,16 +202,20 @@ pub(super) async fn ask(
 }
 
 fn answer(context: &Context, from: &Peer, Enquiry { ledger, epoch, reached }: &Enquiry) -> Option<TakeoverStatus> {
-    let replica = context
-        .replicas
-        .get(*ledger)
-        .filter(|replica| replica.keeps_it(from.node) || replica.may_be_taken_over_by(&from.org))?;
-    let takeover = takeover_of(context, *ledger, epoch.checked_add(1)?);
+    let replica = context.replicas.get(*ledger)?;
+    let takeover = || takeover_of(context, *ledger, epoch.checked_add(1)?);
     // Check only a certificate of the lost epoch. From later epochs we can verify only our own blocks, and those are
     // not a branch.
-    if let (Some(takeover), Some(theirs @ (_, certificate))) = (&takeover, reached)
-        && certificate.checkpoint.epoch == *epoch
-    {
+    let reached = reached.as_ref().filter(|(_, certificate)| certificate.checkpoint.epoch == *epoch);
+    if !replica.keeps_it(from.node) && !replica.may_be_taken_over_by(&from.org) {
+        // A former reader has had the ledger beyond the takeover's last block, and learns nothing of later blocks.
+        let theirs = reached.filter(|_| *ledger != LedgerId::SYSTEM)?;
+        // A second successor must not take this for the height of a copy.
+        let takeover = takeover().filter(|it| it.successor.org != from.org && is_longer(context, it, theirs))?;
+        return Some(TakeoverStatus { height: takeover.last.height, takeover: Some(takeover) });
+    }
+    let takeover = takeover();
+    if let (Some(takeover), Some(theirs)) = (&takeover, reached) {
         report_if_longer(context, takeover, theirs, from.node);
     }
     #[cfg(feature = "misbehave")]
@@ -217,20 +236,20 @@ pub(super) fn takeover_of(context: &Context, ledger: LedgerId, epoch: Epoch) -> 
     taken_over(&signed.leaf).cloned()
 }
 
-/// Raises an alert if the lost replicas have certified this block of `holder`, and the takeover has left it out.
-fn report_if_longer(
-    context: &Context,
-    takeover: &Takeover,
-    (header, certificate): &(Header, Certificate),
-    holder: NodeId,
-) {
+/// Whether the lost replicas have certified this block, and the takeover has left it out.
+fn is_longer(context: &Context, takeover: &Takeover, (header, certificate): &(Header, Certificate)) -> bool {
     let checkpoint = &certificate.checkpoint;
-    let last = &takeover.last;
-    let is_longer = checkpoint.ledger == last.ledger
-        && checkpoint.height > last.height
+    checkpoint.ledger == takeover.last.ledger
+        && checkpoint.height > takeover.last.height
         && checkpoint.head == header.hash()
-        && context.certifiers_of(certificate).is_some();
-    if is_longer {
+        && context.certifiers_of(certificate).is_some()
+}
+
+/// Raises an alert if the takeover has left out this certified block of `holder`.
+fn report_if_longer(context: &Context, takeover: &Takeover, reached: &(Header, Certificate), holder: NodeId) {
+    let last = &takeover.last;
+    let (header, _) = reached;
+    if is_longer(context, takeover, reached) {
         let offsets = match header.next_offset > last.next_offset {
             true => format!("{} to {}", last.next_offset, header.next_offset - 1),
             false => "none: the blocks have no batches".to_owned(),
