@@ -107,6 +107,9 @@ impl Add for Removed {
 pub enum Disposal {
     /// See [`Store::remove`].
     Remove,
+    /// Removes them only from stores that [destroy in bulk](Store::destroys_in_bulk), ahead of their destruction. Any
+    /// other store might meanwhile free their blocks without overwriting them.
+    RemoveAhead,
     /// See [`Store::destroy`].
     Destroy,
 }
@@ -114,7 +117,8 @@ pub enum Disposal {
 impl Disposal {
     pub(crate) fn apply(self, store: &dyn Store, keys: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
         match self {
-            Disposal::Remove => store.remove(keys),
+            Disposal::RemoveAhead if !store.destroys_in_bulk() => Box::pin(async { Ok(Removed::default()) }),
+            Disposal::Remove | Disposal::RemoveAhead => store.remove(keys),
             Disposal::Destroy => store.destroy(keys),
         }
     }

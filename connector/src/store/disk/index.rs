@@ -132,11 +132,6 @@ impl Usage {
         let mut next = || numbers.next();
         Some(Usage { payloads: next()?, used_bytes: next()?, bytes: next()?, object_bytes: next()? })
     }
-
-    /// Whether it is worth copying the live records so that the segment can be deleted.
-    fn is_wasteful(self) -> bool {
-        self.used_bytes * 2 < self.bytes
-    }
 }
 
 #[derive(Debug)]
@@ -161,6 +156,9 @@ struct State {
     last: Option<Mark>,
     /// Segments with bytes that must be destroyed.
     condemned: BTreeSet<u64>,
+    /// For each segment, how many bytes of its removal records are still needed, by the segment of the removed
+    /// payloads. This is not stored, so after a restart such records are copied once more.
+    needed_removals: BTreeMap<u64, BTreeMap<u64, u64>>,
     flush_claimed: bool,
 }
 
@@ -245,6 +243,14 @@ impl Index {
             rows.into_iter().chain(labelled.map(|labelled| (labelled_key(labelled), None)))
         });
         self.rows.table().write(rows);
+    }
+
+    /// Counts removal records in `segment` as live for as long as the segments of their payloads exist. Otherwise a
+    /// segment that is full of them would be copied without end. Each item is a payload's segment and a size in bytes.
+    pub fn keep_removals(&self, segment: u64, removals: impl Iterator<Item = (u64, u64)>) {
+        let mut state = self.state.lock();
+        let needed = state.needed_removals.entry(segment).or_default();
+        removals.for_each(|(of_segment, bytes)| *needed.entry(of_segment).or_default() += bytes);
     }
 
     /// Returns the segments that have a payload's bytes. If an earlier release stored the payload, its current segment
@@ -365,7 +371,8 @@ impl Index {
         let state = self.state.lock();
         // The active segment holds the last record, or comes after it.
         let last = state.last?.position.segment;
-        let full = state.segments.iter().filter(|(number, usage)| **number < last && usage.is_wasteful());
+        let full =
+            state.segments.iter().filter(|(number, usage)| **number < last && state.is_wasteful(**number, usage));
         let full = full.filter(|(number, _)| !beside.contains(number));
         full.min_by_key(|(_, usage)| usage.used_bytes).map(|(number, _)| *number)
     }
@@ -398,7 +405,8 @@ impl Index {
         let state = self.state.lock();
         let last = state.last?.position.segment;
         let mut full = state.segments.range(..last).filter(|(number, _)| !beside.contains(number));
-        full.find(|(_, usage)| usage.object_bytes == 0 && !usage.is_wasteful()).map(|(number, _)| *number)
+        full.find(|(number, usage)| usage.object_bytes == 0 && !state.is_wasteful(**number, usage))
+            .map(|(number, _)| *number)
     }
 
     /// Records the length of the object that holds the segment. 0 means that there is none.
@@ -482,6 +490,8 @@ impl Index {
     pub fn forget_segment(&self, number: u64) -> Option<Usage> {
         let mut state = self.state.lock();
         state.changed.insert(number);
+        state.needed_removals.remove(&number);
+        state.needed_removals.values_mut().for_each(|needed| _ = needed.remove(&number));
         state.segments.remove(&number)
     }
 
@@ -533,6 +543,12 @@ impl Index {
 }
 
 impl State {
+    /// Whether it is worth copying a segment's live records so that it can be deleted.
+    fn is_wasteful(&self, number: u64, usage: &Usage) -> bool {
+        let removal_bytes: u64 = self.needed_removals.get(&number).map_or(0, |needed| needed.values().sum());
+        (usage.used_bytes + removal_bytes) * 2 < usage.bytes
+    }
+
     /// Counts the record at this place as dead.
     fn discount(&mut self, place: Place) {
         if let Some(usage) = self.segments.get_mut(&place.position.segment) {

@@ -367,10 +367,15 @@ impl<'a> Copies<'a> {
                     medium.append(key, labelled, parts, length, Some(place), done).map(drop)
                 }
                 // These removals are already applied. Only the mark and the segment usage change.
-                None => self.medium.journal.append(REMOVALS, parts, move |position| {
-                    medium.index.remove(&[], Mark { position, stream: REMOVALS }, length);
-                    done(position);
-                }),
+                None => {
+                    let note = payload.clone();
+                    self.medium.journal.append(REMOVALS, parts, move |position| {
+                        let removals = removals_in(&note).map(|(_, at)| (at.segment, REMOVAL_BYTES as u64));
+                        medium.index.keep_removals(position.segment, removals);
+                        medium.index.remove(&[], Mark { position, stream: REMOVALS }, length);
+                        done(position);
+                    })
+                }
             };
             match appended {
                 Ok(()) => break,

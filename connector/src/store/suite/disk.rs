@@ -1,6 +1,7 @@
 //! These tests are specific to the disk store, and cover crashes, damage and a lost index.
 
 use super::*;
+use crate::store::Disposal;
 use crate::store::disk::{DiskOptions, DiskStore};
 use std::path::PathBuf;
 use waybill_storage::table::Resources;
@@ -264,6 +265,37 @@ async fn disk_a_destruction_copies_no_other_payload_and_a_rebuilt_index_lists_no
         assert_eq!(store.lost_payloads(), 0);
         lists_exactly(&store, first.clone()).await;
     }
+}
+
+#[tokio::test]
+async fn disk_a_removal_ahead_of_a_destruction_leaves_the_bytes_to_be_overwritten() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let records = keep_all(&store, 0..1).await;
+    let removed = Disposal::RemoveAhead.apply(&store, vec![records[0].commitment]).await.unwrap();
+    assert!(removed.payloads == 0 && is_kept(&store, &records[0]).await);
+}
+
+#[tokio::test]
+async fn disk_reclaiming_ends_when_whole_segments_hold_only_removals_that_are_still_needed() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open_with(dir.path(), &DiskOptions { sync: false, index_bytes_limit: 8 << 20, ..small() });
+    // Every segment stays more than half live, and the removals fill three further ones.
+    let records = Vec::from_iter((0..14_000).map(|number| record(number, if number % 2 == 0 { 1 } else { 100 })));
+    for group in records.chunks(200) {
+        futures_util::future::try_join_all(group.iter().map(|record| store.keep(record.clone()))).await.unwrap();
+    }
+    let commitments = |first| Vec::from_iter(records.iter().skip(first).step_by(2).map(|record| record.commitment));
+    store.remove(commitments(0)).await.unwrap();
+    until_reclaimed(&store).await;
+
+    // The removals go with the segments that they refer to.
+    store.remove(commitments(1)).await.unwrap();
+    eventually("the room is given back", async || {
+        store.reclaim();
+        segments(dir.path()).len() <= 3
+    })
+    .await;
 }
 
 #[tokio::test]

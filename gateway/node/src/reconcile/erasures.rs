@@ -361,9 +361,10 @@ impl Work<'_> {
             let listed = std::mem::take(&mut pending.listed);
             pending.has_found_any = true;
             // After a failure the listed payloads stay, so that the next attempt finds them.
-            match pending.only_removes || pending.failure.is_some() {
-                true => _ = self.discard(&payloads, &[], Disposal::Remove).await?,
-                false => pending.failure = self.discard(&payloads, &listed, Disposal::Destroy).await.err(),
+            match pending.failure {
+                Some(_) => _ = self.discard(&payloads, &[], Disposal::Remove).await?,
+                None if pending.only_removes => _ = self.discard(&payloads, &[], Disposal::RemoveAhead).await?,
+                None => pending.failure = self.discard(&payloads, &listed, Disposal::Destroy).await.err(),
             }
         }
         Ok(())
