@@ -354,6 +354,15 @@ fn exceptions_for_administrators_are_retriable_when_the_cause_passes() {
     }
 }
 
+/// Java's `ShareFetchCollector` reports only these two codes without losing the records that it has collected.
+#[test]
+fn a_share_consumer_gets_a_code_that_it_expects_for_every_lasting_failure_of_a_read() {
+    for refusal in [Refusal::TopicDenied, Refusal::KeyLost, Refusal::BatchTooLarge] {
+        let code = refusal.kafka_for(Api::ShareFetch, ANY_VERSION);
+        assert!([Kafka::TopicAuthorizationFailed, Kafka::CorruptMessage].contains(&code), "{refusal:?}: {code:?}");
+    }
+}
+
 /// Both authorisation codes are fatal to a transactional producer, but Java's producer only shows the response's
 /// message with CLUSTER_AUTHORIZATION_FAILED.
 #[test]
@@ -379,6 +388,7 @@ fn exceptions_are_made_only_where_handlers_ask_for_them() {
     let asked = [
         Api::Produce,
         Api::Fetch,
+        Api::ShareFetch,
         Api::ListOffsets,
         Api::Metadata,
         Api::OffsetFetch,

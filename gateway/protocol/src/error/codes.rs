@@ -50,6 +50,10 @@ impl Refusal {
             // OFFSET_NOT_AVAILABLE.
             (Api::Fetch, Kafka::OffsetNotAvailable) if version <= 10 => Kafka::NotLeaderOrFollower,
 
+            // For a code that it does not expect, Java's share consumer before Kafka 4.4 drops the records of other
+            // partitions that it has collected in the same poll. It reports this code, and keeps them.
+            (Api::ShareFetch, _) if matches!(self, Self::KeyLost | Self::BatchTooLarge) => Kafka::CorruptMessage,
+
             // Kafka substitutes the same code, because not every producer resends a batch after a coordinator's error.
             (
                 Api::Produce,

@@ -9,6 +9,7 @@
 
 use super::acknowledge::{self, Results, Sent};
 use super::{error, member};
+use crate::api::direct::records::why_unread;
 use crate::api::fetch::{PULL_WAIT_MIN, READ_AT_ONCE, RESPONSE_BYTES_MAX, WAIT_MAX, is_transient};
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use kafka_protocol::messages::share_fetch_response::{
@@ -33,6 +34,7 @@ use waybill_node::names::NamedTopic;
 use waybill_observe::detector::Signal;
 use waybill_observe::events;
 use waybill_protocol::batch::Stamped;
+use waybill_protocol::error::codes::ANY_VERSION;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_protocol::wire::response::{EncodeError, Response, throttle_time_ms};
 use waybill_protocol::wire::versions::Api;
@@ -345,9 +347,13 @@ fn response(mut delivered: BTreeMap<Key, Delivery>, acknowledged: &Results) -> S
         });
         let records = Vec::from_iter(batches.iter().flat_map(Stamped::chunks)).concat();
         let (code, message) = error(acknowledged.get(&key).and_then(Option::as_ref));
+        let refusal = refusal.filter(|refusal| is_reported(*refusal));
+        // The code of these refusals does not say what has happened.
+        let reason = refusal.filter(|it| matches!(it, Refusal::KeyLost | Refusal::BatchTooLarge)).map(why_unread);
         let partition = PartitionData::default()
             .with_partition_index(index)
-            .with_error_code(refusal.filter(|refusal| is_reported(*refusal)).map_or(0, Refusal::code))
+            .with_error_code(refusal.map_or(0, |refusal| refusal.code_for(Api::ShareFetch, ANY_VERSION)))
+            .with_error_message(reason.map(Into::into))
             .with_acknowledge_error_code(code)
             .with_acknowledge_error_message(message)
             .with_current_leader(LeaderIdAndEpoch::default().with_leader_id(-1).with_leader_epoch(-1))
