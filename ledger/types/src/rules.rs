@@ -28,7 +28,7 @@
 //! - **0.5** adds: rewrites are copied before they are sequenced; a node that is asked for its deferred evidence
 //!   reports when that evidence is not sequenced in time; a reader's choices change one at a time; a node gives its
 //!   organisation's other nodes the blocks of deleted topics; organisations keep their own decisions, and repeat the
-//!   topics that a takeover has left out.
+//!   topics that a takeover has left out; a former reader shows its branch to a successor.
 //!
 //! # How a ledger switches to newer rules
 //! The ledger's replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of
@@ -357,6 +357,11 @@ impl Rules {
 
     /// A node gives its organisation's other nodes the blocks of deleted topics, and says when it has no more.
     pub fn serve_deleted_ledgers(self) -> bool {
+        self >= Rules::FIFTH
+    }
+
+    /// A former reader that hears of a takeover shows the successor its branch, and does not try to follow.
+    pub fn stay_behind_takeovers(self) -> bool {
         self >= Rules::FIFTH
     }
 

@@ -14,7 +14,7 @@ use waybill_identity::Peer;
 use waybill_links::Service;
 use waybill_storage::fault::Fault;
 use waybill_tasks::{Tasks, blocking};
-use waybill_types::{Codec, LedgerId};
+use waybill_types::{Codec, LedgerId, NodeId};
 
 use super::hearing::{self, Answer, OldReleases, Question};
 use super::system::SystemBranch;
@@ -217,16 +217,19 @@ impl Follower {
     }
 
     /// Notes for their successors the restrictions in the branches on which we stay as a former reader. Nobody else may
-    /// know of those erasures. `shown` has the ledgers for which that is done.
-    async fn note_branches_of_former_topics(&self, shown: &mut BTreeSet<LedgerId>) -> Result<(), Failure> {
+    /// know of those erasures. `shown` has the ledgers and successors for which that is done.
+    async fn note_branches_of_former_topics(&self, shown: &mut BTreeSet<(LedgerId, NodeId)>) -> Result<(), Failure> {
         for Diverged { takeover, shared, .. } in self.node().left_behind() {
             let ledger = takeover.last.ledger;
-            let Some(replica) = self.node().replica(ledger).filter(|_| !shown.contains(&ledger)) else { continue };
+            let successor = takeover.successor.node;
+            let Some(replica) = self.node().replica(ledger).filter(|_| !shown.contains(&(ledger, successor))) else {
+                continue;
+            };
             let node = self.node().clone();
             let certified = takeover.certified;
             let branch = blocking(move || Branch::of_takeover(&node, &replica.reader, shared, certified)).await?;
-            self.branches.note_restrictions(takeover.successor.node, branch).await?;
-            shown.insert(ledger);
+            self.branches.note_restrictions(successor, branch).await?;
+            shown.insert((ledger, successor));
         }
         Ok(())
     }

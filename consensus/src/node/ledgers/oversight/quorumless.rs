@@ -210,6 +210,8 @@ fn answer(context: &Context, from: &Peer, Enquiry { ledger, epoch, reached }: &E
     if !replica.keeps_it(from.node) && !replica.may_be_taken_over_by(&from.org) {
         // A former reader has had the ledger beyond the takeover's last block, and learns nothing of later blocks.
         let theirs = reached.filter(|_| *ledger != LedgerId::SYSTEM)?;
+        // An earlier release would try to follow the takeover, and stop its replica.
+        context.peers.about(from.node).filter(|about| about.rules.stay_behind_takeovers())?;
         // A second successor must not take this for the height of a copy.
         let takeover = takeover().filter(|it| it.successor.org != from.org && is_longer(context, it, theirs))?;
         return Some(TakeoverStatus { height: takeover.last.height, takeover: Some(takeover) });
