@@ -6,6 +6,8 @@ on:
   schedule:
     - cron: "17 5 * * *"
   workflow_dispatch:
+  # GitHub ends the schedule of a repository that has been quiet for 60 days, so each release checks too.
+  workflow_call:
 
 permissions:
   contents: read

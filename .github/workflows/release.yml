@@ -12,6 +12,9 @@ jobs:
   ci:
     uses: ./.github/workflows/ci.yml
 
+  advisories:
+    uses: ./.github/workflows/advisories.yml
+
   package:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
@@ -45,7 +48,7 @@ jobs:
 
   # Apart from the build, so that no dependency's code runs with a token that can write.
   draft:
-    needs: [ci, package]
+    needs: [advisories, ci, package]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

@@ -93,7 +93,7 @@ sidecars: []
 serviceAccountName: ""
 # Needed only if clients log in with their service accounts: the node then fetches the cluster's keys.
 automountServiceAccountToken: false
-# Prometheus finds /metrics on the port `http`, without a login.
+# Prometheus finds /metrics on the port `http`, without a login. Name that job `waybill`, as the rules in docker/alerts.yaml expect.
 podAnnotations: {}
 podLabels: {}
 podSecurityContext:

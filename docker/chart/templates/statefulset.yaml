@@ -8,7 +8,8 @@ metadata:
 spec:
   replicas: {{ .Values.nodes }}
   serviceName: {{ $name }}-nodes
-  # A node may need the others to become ready. An upgrade still replaces one pod at a time.
+  # A node may need the others to become ready. An upgrade still replaces one pod at a time, from the highest number down,
+  # but before Kubernetes 1.37 it does not wait for unready pods with lower numbers.
   podManagementPolicy: Parallel
   # Time for a restarted node to catch up before an upgrade stops the next.
   minReadySeconds: 10
