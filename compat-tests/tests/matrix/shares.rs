@@ -31,6 +31,10 @@ END";
 /// descriptor open is its server. The variable keeps `mount` from looking at the result.
 const FUSE: &str = "exec 9<>/dev/fuse
     LIBMOUNT_FORCE_MOUNT2=always mount -i -t fuse -o fd=9,rootmode=40000,user_id=$(id -u waybill),group_id=$(id -g waybill)";
+/// Writes a certificate with its key, which only root can read.
+const OWN_CERTIFICATE: &str = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=own \
+    -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:false -keyout /srv/own.pem -out /srv/own.crt
+    cat /srv/own.crt >>/srv/own.pem; chmod 600 /srv/own.pem";
 
 #[test]
 #[ignore = "needs root, debootstrap and iproute2"]
@@ -57,6 +61,11 @@ fn the_service_sees_shares_as_the_machine_does_and_new_folders_need_only_a_reloa
         machine.run(&format!("umount /mnt/share; {FUSE}{options} share /mnt/share{then}"));
         machine.run("systemctl restart waybill-node; waybill install --dir /etc/waybill --no-backup");
         send(&machine, name);
+        if then == hangs {
+            for kind in ["sink-paused", "source-paused"] {
+                has_alert(&machine, kind, "its file server does not answer");
+            }
+        }
         machine.run(&format!("pkill -x sleep || true; umount --lazy --no-canonicalize /mnt/share; {MOUNT}"));
         arrives(&machine, &format!("/mnt/share/in/{name}"));
     }
@@ -103,19 +112,28 @@ fn install_leaves_a_running_node_running_whatever_fails() {
     eventually("the port is taken", LIMIT, || {
         machine.run("cat /proc/net/tcp").contains(&format!(":{:X} ", 9098)).then_some(())
     });
-    let with_port = |port: u16| {
+    let with_line = |line: &str| {
         format!(
-            "trap 'cp /root/node.toml /etc/waybill' EXIT; sed -i '1i s3.listener = \"127.0.0.1:{port}\"' /etc/waybill/node.toml
+            "trap 'cp /root/node.toml /etc/waybill' EXIT; sed -i '1i {line}' /etc/waybill/node.toml
             waybill install --no-backup"
         )
     };
+    let with_port = |port: u16| with_line(&format!("s3.listener = \"127.0.0.1:{port}\""));
     for (script, reason) in [
         (with_port(9098).as_str(), "cannot listen on 127.0.0.1:9098, which s3.listener names"),
         (&with_port(443), "may not listen on ports below 1024"),
+        ("waybill install --port 9098 --no-backup --new-ca", "cannot listen on 127.0.0.1:9098, which listeners names"),
+        ("waybill install --web-port 443 --no-backup", "may not listen on ports below 1024"),
+        (&with_line("audit.log.dir = \"/srv/audit\""), "cannot write to /srv/audit, which audit.log.dir names"),
+        ("waybill install --backup ftp://127.0.0.1/acme", "unknown scheme 'ftp'"),
+        (
+            "echo 'nas:/ /mnt/nas nfs noauto' >>/etc/fstab; waybill install --backup /mnt/nas/acme",
+            "/etc/fstab lists /mnt/nas, but nothing is mounted there",
+        ),
         ("waybill install --backup /mnt/share/acme", "/mnt/share/acme cannot take backups: Read-only file system"),
         ("cd /srv; waybill install --backup ../tmp/acme", "the service cannot see /tmp"),
         (
-            "install -m 600 /dev/null /srv/own.pem; waybill install --keystore /srv/own.pem --no-backup",
+            &format!("{OWN_CERTIFICATE}; waybill install --keystore /srv/own.pem --no-backup"),
             "cannot read /srv/own.pem",
         ),
         (&format!("{hide_key}; waybill install --no-backup"), "tls.crt.der"),
@@ -125,13 +143,23 @@ fn install_leaves_a_running_node_running_whatever_fails() {
         assert_eq!(process(), before, "{script}");
     }
 
-    // The ports in the options are not checked in advance.
+    // No check can know of a policy of the machine, such as SELinux's for ports.
+    machine.run(
+        "printf '[Service]\\nExecStartPre=sh -c \"! grep -q :9500 /etc/waybill/node.toml\"\\n' \\
+            >/etc/systemd/system/waybill-node.service.d/policy.conf",
+    );
     let files = || machine.run("cd /etc/waybill; ls -l --time-style=+ . tls; cat node.toml http.token admin* tls/*");
     let before = files();
-    let refusal = machine.refusal("waybill install --port 443 --no-backup --new-ca --new-password");
+    let refusal = machine.refusal("waybill install --port 9500 --no-backup --new-ca --new-password");
     assert!(refusal.contains("does not start") && refusal.contains("The node runs again"), "{refusal}");
     assert_eq!(files(), before);
     send(&machine, "after-the-failure");
+
+    // Options may mend what would keep the node from starting again.
+    machine.run(
+        "sed -i 's/:9097/:9093/' /etc/waybill/node.toml; rm /etc/waybill/tls/issuer.pem
+        waybill install --web-port 9600 --new-ca --no-backup",
+    );
 
     // The command is killed as soon as it has stopped the node.
     machine.run(
@@ -143,6 +171,13 @@ fn install_leaves_a_running_node_running_whatever_fails() {
     });
 
     machine.run("mkdir /mnt/backup; cd /srv; waybill install --backup ../mnt/backup/acme; test -s /mnt/backup/acme/waybill-backup");
+    // A destination that fails its first backup does not replace one that works.
+    let refusal = machine.refusal(
+        "mkdir /mnt/small; mount -t tmpfs -o size=4k small /mnt/small; waybill install --backup /mnt/small/acme",
+    );
+    assert!(refusal.contains("No space left") && refusal.contains("still go into /mnt/backup/acme"), "{refusal}");
+    machine.run("systemctl start waybill-backup");
+
     // The backup starts although its share gives errors, so the node learns of the failure.
     machine.run(&format!("{FUSE} share /mnt/backup"));
     machine.refusal("systemctl start waybill-backup");

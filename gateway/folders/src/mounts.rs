@@ -71,7 +71,7 @@ pub(crate) fn begins_file_system(path: &Path) -> bool {
 }
 
 /// Returns a mount point at or above `path` that `/etc/fstab` lists but at which nothing is mounted.
-pub(crate) fn missing_above(path: &Path) -> Option<PathBuf> {
+pub fn missing_above(path: &Path) -> Option<PathBuf> {
     missing_in(&String::from_utf8_lossy(&std::fs::read("/etc/fstab").unwrap_or_default()), path)
 }
 

@@ -8,14 +8,16 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::fmt::Display;
 use std::io;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use waybill_broker::broker::Broker;
 use waybill_broker::files::{Event, FileError, FileTopic, Stage};
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
 use waybill_observe::alerts;
+use waybill_storage::mount_table::is_on_share;
 use waybill_storage::table::Table;
 use waybill_tasks::{blocking, tick};
 use waybill_types::{LedgerId, Offset};
@@ -26,6 +28,10 @@ const CLOSED_POLL: Duration = Duration::from_millis(50);
 const ALERT_AFTER: Duration = Duration::from_secs(15);
 /// The interval at which an alert is repeated. Each repeat costs the organisation's nodes a sync.
 pub(crate) const ALERT_EVERY: Duration = Duration::from_secs(60);
+
+/// How often a share is asked whether its server still answers.
+const PROBE_EVERY: Duration = Duration::from_secs(10);
+const SILENT_SHARE: &str = "its file server does not answer. If the share has been replaced since, restart the node";
 
 /// Why some work has failed. No message contains a file's name.
 #[derive(Debug, derive_more::Display)]
@@ -109,6 +115,42 @@ impl Status {
         {
             tracing::warn!(topic = self.topic, %error, "the state of a deleted topic stays in data.dir");
         }
+    }
+
+    /// Runs `sessions`, and reports a pause while the medium is on a share whose server does not answer. NFS gives no
+    /// error then, so the sessions themselves only block.
+    pub async fn watching(&self, medium: &Medium, sessions: impl Future<Output = ()>) {
+        let Medium::Folder(folder) = medium else { return sessions.await };
+        let probing = async {
+            loop {
+                tick(PROBE_EVERY).await;
+                if is_on_share(&folder.path) {
+                    self.probe(folder.path.clone()).await;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = sessions => {}
+            () = probing => {}
+        }
+    }
+
+    async fn probe(&self, path: PathBuf) {
+        // Unlike `stat`, this call is never answered from a cache. Its errors are for the sessions to report.
+        let mut answer = pin!(blocking(move || _ = rustix::fs::statfs(&path)));
+        let mut was_silent = false;
+        while timeout(ALERT_AFTER, &mut answer).await.is_err() {
+            self.pause(&SILENT_SHARE);
+            was_silent = true;
+        }
+        if was_silent {
+            self.resume();
+        }
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.alert_at.lock().is_some()
     }
 
     /// Whether there has been a session with a topic that is not known to be deleted.

@@ -9,13 +9,15 @@ use serde_json::json;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use waybill_broker::settings::Review;
+use waybill_connector::store::object::BucketAddress;
+use waybill_folders::missing_mount_above;
 use waybill_recovery::BackupFiles;
-use waybill_setup::config::Purpose;
+use waybill_setup::config::{NamedPath, Purpose};
 use waybill_setup::directory::account::Account;
 use waybill_setup::directory::fallback::Fallback;
 use waybill_setup::directory::moving::Move;
 use waybill_setup::directory::node_units::{UpdatedUnits, update_units};
-use waybill_setup::directory::securing::Securing;
+use waybill_setup::directory::securing::{Securing, SecuringPlan};
 use waybill_setup::directory::service::{Service, service_name};
 use waybill_setup::directory::{NodeDir, SetupError};
 use waybill_storage::mount_table::resolve_locally;
@@ -62,15 +64,12 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     let planned = arguments.check(&dir, &service, destination.as_deref())?;
     // The service of a directory that has yet to move cannot be running this node.
     let is_running = !planned.moves_files() && service.is_running()?;
+    let securing = arguments.securing.plan(&dir, service.is_set_up())?;
     if is_running {
-        arguments.check_restart(&dir, &service, account, &planned)?;
+        check_restart(&service, account, &securing)?;
     }
     if let Some(folder) = destination.as_deref().map(Path::new).filter(|folder| folder.is_absolute()) {
-        account.give_backup_folder(folder, BackupFiles::are_in(folder)).map_err(|error| {
-            let folder = folder.display();
-            let remedy = "Mount its disk, or let the user waybill write there. Nothing was changed";
-            SetupError::Refused(format!("{folder} cannot take backups: {error}. {remedy}"))
-        })?;
+        prepare_backup_folder(folder, account)?;
     }
     for named in Service::unusable(account, &planned.outside) {
         let setting = &named.setting;
@@ -79,7 +78,7 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     }
 
     let fallback = is_running.then(|| Fallback::prepare(&service)).transpose()?;
-    let secured = arguments.securing.apply(&dir, service.is_set_up())?;
+    let secured = securing.run()?;
     let started = restart(&dir, &service, account, out);
     let dir = NodeDir::new(service.dir());
     let started = match (started, fallback) {
@@ -108,6 +107,43 @@ fn update(out: &Output) -> Result<(), CliError> {
     warnings.iter().for_each(|warning| complain(&format!("warning: {warning}")));
     out.fields(json!({ "services": units, "warnings": warnings }));
     Ok(())
+}
+
+/// Fails if the node, which runs, would not start with its new settings.
+fn check_restart(service: &Service, account: Account, securing: &SecuringPlan) -> Result<(), SetupError> {
+    let refused = |reason: String| {
+        let unit = service.unit();
+        SetupError::Refused(format!("{reason}\n{unit} would not start again, so it was left running as it is"))
+    };
+    let prepared = securing.prepare().map_err(|mistakes| refused(mistakes.to_string()))?;
+    if let Some(reason) = service.why_it_cannot_listen(&securing.config().addresses(&prepared))? {
+        return Err(refused(reason));
+    }
+    for NamedPath { setting, path, purpose } in securing.paths() {
+        let path = resolve_locally(&service.dir().join(path));
+        // A node starts without the folders of its sources, sinks and archive, and is about to get its own directory.
+        let is_optional = ["source.", "sink.", "receipt.archive."].iter().any(|table| setting.starts_with(table));
+        let is_own = path.starts_with(resolve_locally(&service.dir()));
+        let need = match purpose {
+            Purpose::File if !is_own && path.exists() && !account.can_read(&path) => "read",
+            Purpose::Folder if !is_own && !is_optional && !account.can_write(&path) => "write to",
+            _ => continue,
+        };
+        return Err(refused(format!("the user waybill cannot {need} {}, which {setting} names", path.display())));
+    }
+    Ok(())
+}
+
+/// Creates the backups' folder for the service's user, unless its disk is missing.
+fn prepare_backup_folder(folder: &Path, account: Account) -> Result<(), SetupError> {
+    let prepared = match missing_mount_above(&resolve_locally(folder)) {
+        Some(point) => Err(format!("/etc/fstab lists {}, but nothing is mounted there", point.display())),
+        None => account.give_backup_folder(folder, BackupFiles::are_in(folder)).map_err(|error| error.to_string()),
+    };
+    prepared.map_err(|reason| {
+        let remedy = "Mount its disk, or let the user waybill write there. The node was left as it is";
+        SetupError::Refused(format!("{} cannot take backups: {reason}. {remedy}", folder.display()))
+    })
 }
 
 /// A service that has started.
@@ -169,9 +205,12 @@ impl Arguments {
         let Some(destination) = destination else {
             return if self.no_backup { service.end_backups() } else { service.update_backup_units() };
         };
+        let earlier = service.backup_destination()?.filter(|earlier| earlier != destination);
         service.set_up_backup(destination)?;
-        if *is_ready {
-            service.back_up()?;
+        if *is_ready && let Err(error) = service.back_up() {
+            let Some(earlier) = earlier else { return Err(error) };
+            service.set_up_backup(&earlier)?;
+            return Err(SetupError::Refused(format!("{error}\nThe backups still go into {earlier}")));
         }
         let first = if *is_ready { " The first is there." } else { "" };
         say!(out, "{}.timer takes a backup into {destination} every night.{first}", service.backup_unit());
@@ -194,6 +233,7 @@ impl Arguments {
             };
         };
         if given.contains("://") {
+            BucketAddress::check(given).map_err(|reason| CliError::Usage(format!("--backup: {reason}")))?;
             return Ok(Some(given.clone()));
         }
         let folder = std::path::absolute(given).map_err(|error| CliError::file(given.as_ref(), error))?;
@@ -211,7 +251,10 @@ impl Arguments {
         planned.check_stopped()?;
         service.check_data_dir(planned.data_dir())?;
         let real = dir.path().canonicalize().map_err(|error| CliError::file(dir.path(), error))?;
-        let given = Vec::from_iter(self.given_files().filter(|(_, file)| !file.starts_with(&real)));
+        let given = [("--keystore", &self.securing.keystore), ("--key", &self.securing.key)];
+        let given =
+            given.into_iter().filter_map(|(flag, file)| Some((flag, std::path::absolute(file.as_ref()?).ok()?)));
+        let given = Vec::from_iter(given.filter(|(_, file)| !file.starts_with(&real)));
         // `root.dir` is exempt: a root that the service cannot see simply counts as offline.
         let needed =
             planned.outside.iter().filter(|named| named.purpose != Purpose::Mount && named.setting != "root.dir");
@@ -225,39 +268,5 @@ impl Arguments {
             }
             None => Ok(planned),
         }
-    }
-
-    /// Fails if the node, which runs, would not start again.
-    fn check_restart(
-        &self,
-        dir: &NodeDir,
-        service: &Service,
-        account: Account,
-        planned: &Move,
-    ) -> Result<(), CliError> {
-        let refused = |reason: String| {
-            let unit = service.unit();
-            SetupError::Refused(format!("{reason}\n{unit} would not start again, so it was left running as it is"))
-        };
-        let config = dir.load()?;
-        let prepared = config.prepare().map_err(|mistakes| refused(mistakes.to_string()))?;
-        if let Some(reason) = service.why_it_cannot_listen(&config.addresses(&prepared))? {
-            Err(refused(reason))?;
-        }
-        let files = planned.outside.iter().filter(|named| named.purpose == Purpose::File && named.path.exists());
-        let files = files.map(|named| (named.setting.as_str(), named.path.clone())).chain(self.given_files());
-        // The service is about to get all files in its own directory.
-        for (what, file) in files.filter(|(_, file)| !file.starts_with(service.dir())) {
-            if !account.can_read(&file) {
-                Err(refused(format!("the user waybill cannot read {}, which {what} names", file.display())))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// The files in the options that the service will read, each with its option.
-    fn given_files<'a>(&self) -> impl Iterator<Item = (&'a str, PathBuf)> {
-        let given = [("--keystore", &self.securing.keystore), ("--key", &self.securing.key)];
-        given.into_iter().filter_map(|(flag, file)| Some((flag, std::path::absolute(file.as_ref()?).ok()?)))
     }
 }

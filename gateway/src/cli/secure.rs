@@ -19,7 +19,7 @@ pub(super) struct Arguments {
 
 pub(super) fn run(Arguments { securing, dir }: Arguments, out: &Output) -> Result<(), CliError> {
     let dir = dir.find("the node")?;
-    let secured = securing.apply(&dir, false)?;
+    let secured = securing.plan(&dir, false)?.run()?;
     say!(out, "The node needs TLS and a login from its next start on. If it runs, restart it.");
     tell(&dir, &secured, out);
     report(&dir.load()?.weaknesses(), out);

@@ -10,6 +10,8 @@ use std::path::{Component, Path, PathBuf};
 
 /// The beginnings of the types of file systems that wait for a server or a program.
 const SHARES: [&str; 10] = ["nfs", "cifs", "smb", "fuse", "autofs", "9p", "ceph", "afs", "lustre", "gpfs"];
+/// How the kernel writes the characters that would end a field. The backslash comes last, or we would decode twice.
+const ESCAPES: [(&str, &str); 4] = [(r"\040", " "), (r"\011", "\t"), (r"\012", "\n"), (r"\134", r"\")];
 /// Linux follows as many links in one path.
 const LINKS_MAX: usize = 40;
 
@@ -31,7 +33,7 @@ pub fn mounts() -> Vec<Mount> {
 }
 
 fn parse(mountinfo: &str) -> Vec<Mount> {
-    let path = |field: &str| field.replace(r"\040", " ").replace(r"\011", "\t").replace(r"\134", r"\").into();
+    let path = |field: &str| ESCAPES.iter().fold(field.to_owned(), |path, (code, it)| path.replace(code, it)).into();
     let mount = |line: &str| {
         let mut fields = line.split(' ').skip(3);
         let root = path(fields.next()?);
@@ -44,8 +46,20 @@ fn parse(mountinfo: &str) -> Vec<Mount> {
 /// Returns an absolute path without links and without `..`. The part that lies on a share, or that does not exist, is
 /// taken as it is written.
 pub fn resolve_locally(path: &Path) -> PathBuf {
+    resolve_beside(path, &shares())
+}
+
+/// Whether an absolute path leads to a share.
+pub fn is_on_share(path: &Path) -> bool {
+    let shares = shares();
+    let resolved = resolve_beside(path, &shares);
+    shares.iter().any(|share| resolved.starts_with(share))
+}
+
+/// Returns the mount points of all shares.
+fn shares() -> Vec<PathBuf> {
     let is_share = |mount: &Mount| mount.point.parent().is_some() && SHARES.iter().any(|it| mount.kind.starts_with(it));
-    resolve_beside(path, &Vec::from_iter(mounts().into_iter().filter(is_share).map(|mount| mount.point)))
+    mounts().into_iter().filter(is_share).map(|mount| mount.point).collect()
 }
 
 fn resolve_beside(path: &Path, shares: &[PathBuf]) -> PathBuf {
@@ -73,7 +87,20 @@ fn resolve_beside(path: &Path, shares: &[PathBuf]) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
     use std::os::unix::fs::symlink;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn any_mount_point_is_read_as_the_kernel_wrote_it(point in "/([a \t\n\\\\-]|040|134){0,8}", junk in "\\PC{0,40}") {
+            let escape = |it: char| if " \t\n\\".contains(it) { format!("\\{:03o}", it as u8) } else { it.into() };
+            let line = format!("2 1 0:9 / {} rw - nfs nas:/ rw\n{junk}", String::from_iter(point.chars().map(escape)));
+            prop_assert_eq!(parse(&line)[0].point.as_os_str().to_owned(), OsString::from(point));
+        }
+    }
 
     #[test]
     fn a_mount_has_any_number_of_optional_fields_and_escaped_spaces() {

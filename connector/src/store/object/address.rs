@@ -112,6 +112,28 @@ impl BucketAddress {
     /// Parses `s3://bucket/prefix`, `gs://bucket/prefix` or `az://container/prefix`, with its environment variables.
     /// The error is a message about the address or a variable. Makes no network requests.
     pub fn new(address: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
+        let (kind, url, prefix) = Self::parse(address)?;
+        let variables = VARIABLES.iter().filter(|(of, _)| *of == kind).flat_map(|(_, variables)| *variables);
+        let given = |(variable, setting): &(&str, &'static str)| {
+            let value = environment(variable).filter(|value| !value.is_empty());
+            value.map(|value| (*setting, value))
+        };
+        let settings = variables.filter_map(given).collect();
+        let allows_checksums = !environment(CHECKSUMS).is_some_and(|it| it.eq_ignore_ascii_case("when_required"));
+        let address = BucketAddress { kind, url, prefix, settings, allows_checksums };
+        if let Some(variable) = address.missing_variable() {
+            return Err(format!("the environment has no {variable}"));
+        }
+        address.connect()?;
+        Ok(address)
+    }
+
+    /// Checks an address alone, for a process whose environment we do not know.
+    pub fn check(address: &str) -> Result<(), String> {
+        Self::parse(address).map(drop)
+    }
+
+    fn parse(address: &str) -> Result<(Kind, Url, Path), String> {
         let url = Url::parse(address).map_err(|error| format!("not an address: {error}"))?;
         let kind = match url.scheme() {
             "s3" => Kind::S3,
@@ -128,19 +150,7 @@ impl BucketAddress {
             );
         }
         let (_, prefix) = ObjectStoreScheme::parse(&url).map_err(|error| error.to_string())?;
-        let variables = VARIABLES.iter().filter(|(of, _)| *of == kind).flat_map(|(_, variables)| *variables);
-        let given = |(variable, setting): &(&str, &'static str)| {
-            let value = environment(variable).filter(|value| !value.is_empty());
-            value.map(|value| (*setting, value))
-        };
-        let settings = variables.filter_map(given).collect();
-        let allows_checksums = !environment(CHECKSUMS).is_some_and(|it| it.eq_ignore_ascii_case("when_required"));
-        let address = BucketAddress { kind, url, prefix, settings, allows_checksums };
-        if let Some(variable) = address.missing_variable() {
-            return Err(format!("the environment has no {variable}"));
-        }
-        address.connect()?;
-        Ok(address)
+        Ok((kind, url, prefix))
     }
 
     /// Whether a variable has a meaning for any provider.

@@ -92,7 +92,7 @@ pub(crate) async fn run(broker: Arc<Broker>, settings: ReceiptArchiveSettings) {
         }
     };
     tokio::select! {
-        () = writing => {}
+        () = archive.status.watching(&archive.settings.medium, writing) => {}
         () = time_stamps::run(&archive) => {}
         () = archive.absences.run() => {}
     }

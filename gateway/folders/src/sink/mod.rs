@@ -97,9 +97,13 @@ codec_struct!(Pending { sender, is_written });
 /// Runs a sink, and starts a new session after each failure. Never returns.
 pub(crate) async fn run(broker: Arc<Broker>, settings: SinkSettings) {
     let status = Status::new(broker, Check::SinkPaused, &settings.topic, &settings.medium);
+    status.watching(&settings.medium, run_sessions(&status, &settings)).await
+}
+
+async fn run_sessions(status: &Arc<Status>, settings: &SinkSettings) {
     let configured_ms = status.broker.ledgers.now_ms();
     let target = match &settings.medium {
-        Medium::Folder(folder) => Target::Disk(Arc::new(Disk::new(folder.clone(), &settings))),
+        Medium::Folder(folder) => Target::Disk(Arc::new(Disk::new(folder.clone(), settings))),
         Medium::Bucket(bucket) => Target::Bucket(bucket.clone()),
     };
     // Wait until the node serves reads. Before that, it may not know that a file was erased.
@@ -107,7 +111,7 @@ pub(crate) async fn run(broker: Arc<Broker>, settings: SinkSettings) {
     let mut system = status.broker.ledgers.consensus.system_changed();
     loop {
         system.mark_unchanged();
-        let failure = match Sink::open(&status, &settings, target.clone(), configured_ms).await {
+        let failure = match Sink::open(status, settings, target.clone(), configured_ms).await {
             Ok(sink) => sink.run_session().await,
             Err(failure) => failure,
         };

@@ -158,8 +158,8 @@ impl Sink {
             unwritten.iter().find(|(_, it)| it.event.as_ref().is_none_or(|event| event.stage != Stage::Refused));
         let wait = oldest.map(|(offset, UnwrittenFile { sender, event, .. })| {
             let sink = &self.settings.medium;
-            let is_recovered = self.is_recovered.load(Ordering::Relaxed);
-            let untried = if is_recovered { "it has not arrived whole" } else { IS_PAUSED };
+            let is_running = self.is_recovered.load(Ordering::Relaxed) && !self.session.status.is_paused();
+            let untried = if is_running { "it has not arrived whole" } else { IS_PAUSED };
             let cause = event.as_ref().map_or(untried, |event| &event.reason);
             (
                 offset.unsigned_abs(),

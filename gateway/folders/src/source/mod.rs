@@ -79,12 +79,15 @@ struct Source {
 /// Runs a source, and starts a new session after each failure. Never returns.
 pub(crate) async fn run(broker: Arc<Broker>, origin: Arc<Origin>, tasks: Tasks) {
     let status = Status::new(broker, Check::SourcePaused, &origin.settings.topic, &origin.settings.medium);
-    loop {
-        let jobs = tasks.group();
-        let Err(failure) = run_session(&status, &origin, &jobs).await;
-        jobs.shutdown().await;
-        status.end(failure).await;
-    }
+    let sessions = async {
+        loop {
+            let jobs = tasks.group();
+            let Err(failure) = run_session(&status, &origin, &jobs).await;
+            jobs.shutdown().await;
+            status.end(failure).await;
+        }
+    };
+    status.watching(&origin.settings.medium, sessions).await
 }
 
 async fn run_session(status: &Arc<Status>, origin: &Arc<Origin>, jobs: &Tasks) -> Result<Infallible, Failure> {

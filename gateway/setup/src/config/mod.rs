@@ -256,6 +256,12 @@ impl NodeConfig {
     /// Loads the keys, genesis, certificates and connector that the configuration names, and checks that they belong
     /// together.
     pub fn prepare(&self) -> Result<Prepared, Mistakes> {
+        let (prepared, tls) = both(self.prepare_without_keystore(), self.keystore())?;
+        Ok(Prepared { tls, ..prepared })
+    }
+
+    /// Like [`prepare`](Self::prepare), but leaves out the listeners' certificate.
+    pub(crate) fn prepare_without_keystore(&self) -> Result<Prepared, Mistakes> {
         let prepared = self.process.prepare(&self.client_ports()).and_then(|prepared| {
             if let Some(connector) = self.connector {
                 self.check_connector(connector, &prepared)
@@ -264,9 +270,9 @@ impl NodeConfig {
             folders::check_connector(&self.process, prepared.has_connector, self.connector)?;
             Ok(prepared)
         });
-        let (prepared, (tls, trust)) = both(prepared, both(self.keystore(), self.trust()))?;
+        let (prepared, trust) = both(prepared, self.trust())?;
         let warnings = [prepared.warnings.clone(), self.warnings(&prepared), self.login_warnings(&trust)].concat();
-        Ok(Prepared { tls, warnings, ..prepared })
+        Ok(Prepared { warnings, ..prepared })
     }
 
     /// Fails if two of the node's listeners use the same port. Unlike [`prepare`](Self::prepare), it reads no file.

@@ -83,7 +83,7 @@ impl Account {
     }
 
     /// Whether the account can write to a folder, or create it.
-    pub(super) fn can_write(self, folder: &Path) -> bool {
+    pub fn can_write(self, folder: &Path) -> bool {
         self.succeeds(CAN_WRITE, folder)
     }
 

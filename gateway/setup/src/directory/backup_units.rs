@@ -45,16 +45,14 @@ impl Service {
         if !self.has_backup() {
             return Ok(());
         }
-        let path = Path::new(UNITS).join(format!("{}.service", self.backup_unit()));
-        let unit = fs::read_to_string(&path).map_err(failed(&path))?;
-        let Some(destination) = words_after(&unit, "ExecStart=waybill backup ").next() else {
-            let reason = format!("{} has been edited: run `waybill install --backup DEST`", path.display());
+        let Some(destination) = self.backup_destination()? else {
+            let reason = format!("{}.service has been edited: run `waybill install --backup DEST`", self.backup_unit());
             return Err(SetupError::Refused(reason));
         };
         // Release 0.4 wrote only the nightly units. An operator who has switched those off wants no others either.
         let gains_timer = !has_timer(&self.extra_backup_unit())
             && run("systemctl", &["is-enabled", &format!("{}.timer", self.backup_unit())]).is_ok();
-        self.write_backup_units(&destination.replace("$$", "$"))?;
+        self.write_backup_units(&destination)?;
         let extra = format!("{}.timer", self.extra_backup_unit());
         if gains_timer {
             run("systemctl", &["enable", &extra])?;
@@ -64,6 +62,16 @@ impl Service {
             gains_timer.then(|| run("systemctl", &["start", &extra])).transpose()?;
         }
         Ok(())
+    }
+
+    /// Returns where the backups go, unless there are none, or the operator has changed their command.
+    pub fn backup_destination(&self) -> Result<Option<String>, SetupError> {
+        let path = Path::new(UNITS).join(format!("{}.service", self.backup_unit()));
+        if !path.exists() {
+            return Ok(None);
+        }
+        let unit = fs::read_to_string(&path).map_err(failed(&path))?;
+        Ok(words_after(&unit, "ExecStart=waybill backup ").next().map(|word| word.replace("$$", "$")))
     }
 
     fn write_backup_units(&self, destination: &str) -> Result<(), SetupError> {

@@ -7,7 +7,8 @@ use super::administrator::{ClientProperties, Login, MECHANISM};
 use super::ports::{FreePorts, client_host, default_host, listener_for};
 use super::{NodeDir, Secrecy, SetupError, failed};
 use crate::config::{
-    self, ClientListener, ISSUER, KEY, KEYSTORE, NodeConfig, TOKEN_FILE, TlsConfig, setting_in, with_settings,
+    self, ClientListener, ISSUER, KEY, KEYSTORE, Mistakes, NamedPath, NodeConfig, Prepared, TOKEN_FILE, TlsConfig,
+    named_paths, setting_in, with_settings,
 };
 use crate::credentials::listeners::ListenerAuthority;
 use crate::credentials::{NodeKeys, generate_secret};
@@ -75,7 +76,7 @@ pub struct Securing {
     pub new_password: bool,
 }
 
-/// A node's directory after [`Securing::apply`].
+/// A node's directory after [`SecuringPlan::run`].
 #[derive(Clone, Debug)]
 pub struct Secured {
     /// Where clients connect.
@@ -94,10 +95,79 @@ pub struct Secured {
     pub denies_by_default: bool,
 }
 
+/// The changes that secure a node. None of them is written yet.
+pub struct SecuringPlan {
+    /// Keeps other commands from choosing the same ports until ours are written down.
+    _lock: Option<fs::File>,
+    dir: NodeDir,
+    after: NodeConfig,
+    /// The text of `after`.
+    text: String,
+    /// A new CA for the listeners.
+    authority: Option<ListenerAuthority>,
+    /// The certificates of the operator's own CA, for clients.
+    ca: Option<Vec<u8>>,
+    /// Whether the node has issued its own certificates until now.
+    had_issuer: bool,
+    makes_token: bool,
+    /// A password that the node must set when it starts.
+    pending: Option<Login>,
+    /// The login for the commands on this machine.
+    administrator: Option<Login>,
+    secured: Secured,
+}
+
+impl SecuringPlan {
+    /// The configuration that the node will have.
+    pub fn config(&self) -> &NodeConfig {
+        &self.after
+    }
+
+    /// The paths that the new configuration names.
+    pub fn paths(&self) -> Vec<NamedPath> {
+        named_paths(&self.text)
+    }
+
+    /// Checks the files that the node will read when it starts, except those that this plan writes.
+    pub fn prepare(&self) -> Result<Prepared, Mistakes> {
+        if self.authority.is_none() {
+            self.after.keystore()?;
+        }
+        let mut config = self.after.clone();
+        config.process.http.token_file.take_if(|_| self.makes_token);
+        config.prepare_without_keystore()
+    }
+
+    /// Writes the files.
+    pub fn run(self) -> Result<Secured, SetupError> {
+        let dir = &self.dir;
+        match (&self.authority, &self.after.tls, &self.ca) {
+            (Some(authority), ..) => drop(dir.keep_issuer(authority.to_pem().as_bytes())?),
+            // Write the CA's certificate again, because a restored node has the CA but not the file for its clients.
+            (None, Some(TlsConfig::Issuer(file)), _) => dir.write_ca_of(file)?,
+            (None, _, Some(ca)) => dir.write(CA_FILE, ca, Secrecy::Public)?,
+            (None, _, None) if self.had_issuer => dir.remove_ca()?,
+            (None, _, None) => {}
+        }
+        if self.makes_token {
+            dir.make_token()?;
+        }
+        if let Some(login) = &self.pending {
+            dir.leave_note(login)?;
+        }
+        if let Some(login) = &self.administrator {
+            dir.write_administrator(&dir.client_properties(self.secured.server.clone()), login)?;
+        }
+        config::rewrite(&dir.config(), &self.text, PRIVATE).map_err(failed(&dir.config()))?;
+        dir.hide_secrets(&self.after);
+        Ok(self.secured)
+    }
+}
+
 impl Securing {
-    /// Checks all options, and then writes the files. With `keeps_choices`, anything that the operator has reopened on
+    /// Checks all options, and decides on the changes. With `keeps_choices`, anything that the operator has reopened on
     /// an already secured node stays open.
-    pub fn apply(&self, dir: &NodeDir, keeps_choices: bool) -> Result<Secured, SetupError> {
+    pub fn plan(&self, dir: &NodeDir, keeps_choices: bool) -> Result<SecuringPlan, SetupError> {
         let _lock = NodeDir::lock_known();
         dir.load()?;
         let file = dir.config();
@@ -141,31 +211,26 @@ impl Securing {
         let after = NodeConfig::of_text(&file, &text)?;
         after.check_own_ports()?;
 
-        match (&authority, &after.tls, ca) {
-            (Some(authority), ..) => drop(dir.keep_issuer(authority.to_pem().as_bytes())?),
-            // Write the CA's certificate again, because a restored node has the CA but not the file for its clients.
-            (None, Some(TlsConfig::Issuer(file)), _) => dir.write_ca_of(file)?,
-            (None, _, Some(ca)) => dir.write(CA_FILE, &ca, Secrecy::Public)?,
-            (None, _, None) if matches!(before.tls, Some(TlsConfig::Issuer(_))) => dir.remove_ca()?,
-            (None, _, None) => {}
-        }
         // Replace the token along with a leaked password or CA key, since anybody who could read those could read the
         // token too.
-        if before.process.http.token_file.is_none() || self.new_password && given.is_none() || self.new_ca {
-            dir.make_token()?;
-        }
+        let makes_token =
+            before.process.http.token_file.is_none() || self.new_password && given.is_none() || self.new_ca;
         let changed = given.or(new_password.clone()).map(|password| Login { user: user.clone(), password });
-        if let Some(login) = changed.as_ref().filter(|_| needs_one) {
-            dir.leave_note(login)?;
-        }
-        if let Some(login) = changed.or(known) {
-            dir.write_administrator(&dir.client_properties(server.clone()), &login)?;
-        }
-        config::rewrite(&file, &text, PRIVATE).map_err(failed(&file))?;
-        dir.hide_secrets(&after);
         let others_lack_ca = makes_ca && has_others;
         let denies_by_default = !after.permissions.allow_without_acl;
-        Ok(Secured { server, page, user, new_password, closed, others_lack_ca, denies_by_default })
+        Ok(SecuringPlan {
+            _lock,
+            dir: dir.clone(),
+            had_issuer: matches!(before.tls, Some(TlsConfig::Issuer(_))),
+            after,
+            text,
+            authority,
+            ca,
+            makes_token,
+            pending: changed.clone().filter(|_| needs_one),
+            administrator: changed.or(known),
+            secured: Secured { server, page, user, new_password, closed, others_lack_ca, denies_by_default },
+        })
     }
 
     /// Returns where clients connect, where people sign in, and which listeners are closed.

@@ -235,10 +235,13 @@ impl Service {
 
     pub(super) fn failure(&self, unit: &str, what: &str) -> SetupError {
         let _ = run("journalctl", &["--sync"]);
-        let log = run(
-            "journalctl",
-            &["--unit", unit, "--identifier", "waybill", "--lines", "3", "--output", "cat", "--quiet"],
-        );
+        let mut arguments =
+            vec!["--unit", unit, "--identifier", "waybill", "--lines", "3", "--output", "cat", "--quiet"];
+        // Lines of an earlier run would name a cause that may be long gone.
+        let invocation = systemd::property(unit, "InvocationID").unwrap_or_default();
+        let of_last_run = format!("_SYSTEMD_INVOCATION_ID={invocation}");
+        arguments.extend((!invocation.is_empty()).then_some(of_last_run.as_str()));
+        let log = run("journalctl", &arguments);
         SetupError::Refused(format!(
             "{unit} {what}. Its log ends with:\n{}\nCorrect that, and run `waybill install --dir {}`. Variables, such as a \
              bucket's credentials, go into {}",
