@@ -4,7 +4,7 @@
 //! connector each. Globex has a gateway and a separate connector.
 
 use crate::common::{BY_NETWORK, COMPACTED_AT_ONCE, SEALED, SHORT_LIVED, assert_has, holds, refused};
-use kafka_protocol::ResponseError::{CorruptMessage, ResourceNotFound};
+use kafka_protocol::ResponseError::ResourceNotFound;
 use std::fs;
 use std::time::SystemTime;
 use waybill_sim::{Sim, scenario};
@@ -117,7 +117,7 @@ fn a_lost_key_is_an_error_until_its_backup_is_restored() {
         let worker = sim.sharing_member(GATEWAY, "plans");
         sim.eventually("a share group's worker is told", |sim| {
             let acquired = sim.try_acquire(&worker, 1);
-            holds(acquired == refused(CorruptMessage), &acquired)
+            holds(acquired == refused(ResourceNotFound), &acquired)
         });
         sim.counts(STORE, "waybill_connector_lost_keys_total");
         assert_has(&sim.log(STORE), &["KeyLost"]);

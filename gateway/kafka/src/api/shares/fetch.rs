@@ -113,7 +113,8 @@ async fn answer(
     }
     let bytes = delivered.values().flat_map(|delivery| &delivery.batches).map(Stamped::size_bytes).sum();
     let lock_duration_ms = broker.groups.share_settings(&member.group).lock_duration_ms;
-    Ok((response(delivered, &acknowledged).with_acquisition_lock_timeout_ms(lock_duration_ms as i32), bytes))
+    let response = response(delivered, &acknowledged, session.context.software.is_java());
+    Ok((response.with_acquisition_lock_timeout_ms(lock_duration_ms as i32), bytes))
 }
 
 fn acknowledgements(request: &ShareFetchRequest) -> BTreeMap<Key, Vec<Sent<'_>>> {
@@ -335,7 +336,10 @@ fn is_reported(refusal: Refusal) -> bool {
     !is_transient(refusal) && !matches!(refusal, Refusal::PayloadUnreachable | Refusal::OffsetOutOfRange)
 }
 
-fn response(mut delivered: BTreeMap<Key, Delivery>, acknowledged: &Results) -> ShareFetchResponse {
+fn response(mut delivered: BTreeMap<Key, Delivery>, acknowledged: &Results, is_java: bool) -> ShareFetchResponse {
+    // Only Java's client gets the substitute codes. franz-go would retry them in silence, and the topic would look
+    // empty.
+    let code_of = |it: Refusal| if is_java { it.code_for(Api::ShareFetch, ANY_VERSION) } else { it.code() };
     acknowledged.keys().for_each(|key| _ = delivered.entry(*key).or_default());
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     for (key @ (topic, index), Delivery { batches, acquired, refusal, .. }) in delivered {
@@ -352,7 +356,7 @@ fn response(mut delivered: BTreeMap<Key, Delivery>, acknowledged: &Results) -> S
         let reason = refusal.filter(|it| matches!(it, Refusal::KeyLost | Refusal::BatchTooLarge)).map(why_unread);
         let partition = PartitionData::default()
             .with_partition_index(index)
-            .with_error_code(refusal.map_or(0, |refusal| refusal.code_for(Api::ShareFetch, ANY_VERSION)))
+            .with_error_code(refusal.map_or(0, code_of))
             .with_error_message(reason.map(Into::into))
             .with_acknowledge_error_code(code)
             .with_acknowledge_error_message(message)
@@ -364,4 +368,21 @@ fn response(mut delivered: BTreeMap<Key, Delivery>, acknowledged: &Results) -> S
     let topics = topics.into_iter();
     let topics = topics.map(|(id, its)| ShareFetchableTopicResponse::default().with_topic_id(id).with_partitions(its));
     ShareFetchResponse::default().with_responses(topics.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kafka_protocol::ResponseError::{CorruptMessage, ResourceNotFound};
+
+    #[test]
+    fn a_lost_key_has_a_code_that_each_client_reports_without_losing_records() {
+        for (is_java, expected) in [(true, CorruptMessage), (false, ResourceNotFound)] {
+            let delivered = [(Key::default(), Delivery::refused(&[], Refusal::KeyLost))].into();
+            let response = response(delivered, &Results::default(), is_java);
+            let partition = &response.responses[0].partitions[0];
+            assert_eq!(partition.error_code, expected.code());
+            assert!(partition.error_message.as_ref().is_some_and(|message| message.contains("its key")));
+        }
+    }
 }
