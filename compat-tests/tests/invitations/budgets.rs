@@ -3,6 +3,8 @@
 //! A partner must take no more of a node than its budget allows, and the operator can free what it has taken.
 
 use serde_json::{Value, json};
+use std::fs;
+use std::path::PathBuf;
 use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{create_topic, produce_texts, read_all, texts, topics, try_delete_records};
 use waybill_compat_tests::wait::{LIMIT, eventually};
@@ -137,6 +139,33 @@ fn dropping_frees_all_nodes_and_erasures_reach_what_is_kept() {
     }
     assert!(!is_anywhere("revoked") && !is_anywhere("dropped"));
     assert_eq!(alerts::list(&acme.http()), Vec::<Value>::new());
+}
+
+#[test]
+#[ignore = "slow: takes several processor seconds"]
+fn dropping_overwrites_a_full_segment_before_it_frees_its_blocks() {
+    let _turn = turn::take();
+    let acme = Machine::founder("acme");
+    let globex = Machine::guest(&acme.invite("globex"), false);
+    share(&globex, &acme, "bulk", 1, &[]);
+    // Together, these are more than the 64 MiB of a segment.
+    let value = record("bulk").repeat(90);
+    for _ in 0..80 {
+        produce_texts(&globex.kafka(), "bulk", &[&value]);
+    }
+    await_receipt(&globex, "bulk", 79);
+
+    // A second link keeps a file's blocks readable after the node has deleted the file.
+    let links = acme.path("links");
+    fs::create_dir(&links).unwrap();
+    let files = disk::files(&acme.path("node/data/inbox"));
+    let segments = files.iter().filter(|file| file.metadata().is_ok_and(|found| found.len() > 1 << 20));
+    segments.enumerate().for_each(|(number, file)| fs::hard_link(file, links.join(number.to_string())).unwrap());
+    let has_record = |file: &PathBuf| fs::read(file).unwrap().as_chunks().0.contains(&[b'#'; 1024]);
+    assert!(disk::files(&links).iter().filter(|file| has_record(file)).count() >= 2);
+
+    acme.says("partner decline globex --drop");
+    eventually("no block has a record", LIMIT, || (!disk::files(&links).iter().any(has_record)).then_some(()));
 }
 
 #[test]

@@ -25,24 +25,11 @@ impl Work<'_> {
         if !has_copies && (*is_done || !self.may_have_copies()?) {
             return Ok(true);
         }
-        let mut turn = self.take_turn().await;
+        let turn = self.take_turn().await;
         self.connector.settle().await?;
         self.forget_pulls()?;
         let first = self.connector.progress().removed.read(self.ledger)?.unwrap_or(0);
-        // Destroying a page at a time would copy the later pages again and again, so all are removed first.
-        for disposal in [Disposal::Remove, Disposal::Destroy] {
-            if disposal == Disposal::Destroy && has_copies {
-                turn = self.await_other_removals(turn).await;
-            }
-            for page in source.pages(first..Offset::MAX) {
-                let mut page = page?;
-                if !self.node.has_dropped(self.ledger.topic) {
-                    break;
-                }
-                page.payloads.retain(|payload| payload.sender != *self.node.org());
-                self.discard(&page.payloads, &[], disposal).await?;
-            }
-        }
+        let _turn = self.destroy_in_passes(turn, |disposal| self.discard_declined(source, first, disposal)).await?;
         // Our copy of the ledger may end before the last batches that were pulled.
         let start = Labelled::start_of(self.ledger);
         while let listed @ [_, ..] = &self.connector.list_inbox(start, LISTED_AT_ONCE).await?[..]
@@ -55,6 +42,21 @@ impl Work<'_> {
         self.count().await?;
         *is_done = true;
         Ok(true)
+    }
+
+    /// Disposes of the partners' batches from the offset `first` on, and returns how many were stored. It stops if the
+    /// topic is accepted again.
+    async fn discard_declined(self, source: &Source, first: Offset, disposal: Disposal) -> Result<u64, StepError> {
+        let mut payloads = 0;
+        for page in source.pages(first..Offset::MAX) {
+            let mut page = page?;
+            if !self.node.has_dropped(self.ledger.topic) {
+                break;
+            }
+            page.payloads.retain(|payload| payload.sender != *self.node.org());
+            payloads += self.discard(&page.payloads, &[], disposal).await?.payloads;
+        }
+        Ok(payloads)
     }
 
     /// Resets the cursors of [`fill`](super::fill) and [`copies`](super::copies). If the topic is accepted again, they

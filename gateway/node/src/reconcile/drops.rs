@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use waybill_connector::Removal;
 use waybill_connector::store::Disposal;
-use waybill_ledger::partition::{BatchEntry, Reader};
+use waybill_ledger::partition::{BatchEntry, Dropped, Reader};
 use waybill_types::files::DropReason;
 use waybill_types::{Height, Offset};
 
@@ -30,24 +30,35 @@ impl Work<'_> {
         while done < newest {
             let drops = reader.drops_after(done)?;
             done = drops.last().map_or(newest, |last| last.height);
-            let _turn = self.take_turn().await;
+            let turn = self.take_turn().await;
             self.connector.settle().await?;
-            // Destroying a page at a time would copy the later pages again and again, so all are removed first.
-            // Abandoned uploads are also destroyed now, because no later erasure could find them by name.
-            for disposal in [Disposal::Remove, Disposal::Destroy] {
-                let due = drops.iter().filter(|it| disposal == Disposal::Remove || it.reason == DropReason::Abandoned);
-                for page in reader.pieces(due.map(|dropped| dropped.file), done) {
-                    let payloads: Vec<_> =
-                        self.without_kept(page?)?.iter().flat_map(|entry| self.discarded(entry)).collect();
-                    if !payloads.is_empty() {
-                        self.discard(&payloads, &[], disposal).await?;
-                    }
-                    tokio::task::yield_now().await;
-                }
-            }
+            // Abandoned uploads are destroyed now, because no later erasure could find them by name.
+            let (abandoned, others): (Vec<_>, Vec<_>) = drops.iter().partition(|it| it.reason == DropReason::Abandoned);
+            self.discard_files(reader, &others, done, Disposal::Remove).await?;
+            let pass = |disposal| self.discard_files(reader, &abandoned, done, disposal);
+            let _turn = self.destroy_in_passes(turn, pass).await?;
             notes.write(self.ledger, &done)?;
         }
         self.remove_written(reader).await
+    }
+
+    /// Disposes of the pieces that these files had at `height`, and returns how many were stored.
+    async fn discard_files(
+        self,
+        reader: &Reader,
+        drops: &[&Dropped],
+        height: Height,
+        disposal: Disposal,
+    ) -> Result<u64, StepError> {
+        let mut stored = 0;
+        for page in reader.pieces(drops.iter().map(|dropped| dropped.file), height) {
+            let payloads: Vec<_> = self.without_kept(page?)?.iter().flat_map(|entry| self.discarded(entry)).collect();
+            if !payloads.is_empty() {
+                stored += self.discard(&payloads, &[], disposal).await?.payloads;
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(stored)
     }
 
     /// Removes what is before the log start at these offsets, except what sinks have yet to write.

@@ -75,12 +75,12 @@ impl Work<'_> {
             }
         }
         let is_erased = source.is_deleted && has_erasures || self.may_be_erased(source, &offsets)?;
-        // Destroying a page at a time would copy the later pages again and again, so all are removed first.
-        let removed = self.discard_offsets(source, &offsets, Disposal::Remove).await?;
-        let _turn = if is_erased && removed > 0 { self.await_other_removals(turn).await } else { turn };
-        if is_erased {
-            self.discard_offsets(source, &offsets, Disposal::Destroy).await?;
-        }
+        let _turn = if is_erased {
+            self.destroy_in_passes(turn, |disposal| self.discard_offsets(source, &offsets, disposal)).await?
+        } else {
+            self.discard_offsets(source, &offsets, Disposal::Remove).await?;
+            turn
+        };
         self.destroy_listed(source, offsets.clone()).await?;
         let next = offsets.end.min(deleted_before).max(next);
         notes.write(self.ledger, &next)?;
