@@ -66,7 +66,6 @@ mod system;
 pub use receipts::fuzzing;
 
 pub use medium::{Medium, is_folder_marker};
-pub use mounts::missing_above as missing_mount_above;
 pub use patterns::{Patterns, TRIGGER_METADATA, split_extension, stems_of};
 pub use receipts::check_authorities;
 pub use root::{Place, Root, TEMPORARY_PREFIX, check_name};

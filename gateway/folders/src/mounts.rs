@@ -1,11 +1,10 @@
 //! Checks mount points, so that an empty mount point is not mistaken for its disk. All calls block.
 
-use rustix::fs::{AtFlags, CWD, StatVfsMountFlags, StatxAttributes, StatxFlags};
+use rustix::fs::StatVfsMountFlags;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
-use waybill_storage::mount_table::{self, Mount};
+use waybill_storage::mount_table::{self, Mount, is_mount_point};
 
 /// The folders that `ProtectSystem=full` makes read-only.
 const SYSTEM_TREES: [&str; 4] = ["/usr", "/boot", "/efi", "/etc"];
@@ -58,33 +57,6 @@ fn is_cover(mount: &Mount) -> bool {
     root.contains("/systemd-private-") || root.contains("/systemd/inaccessible/")
 }
 
-/// Whether something is mounted at this path, including a bind mount within one file system.
-pub(crate) fn is_mount_point(path: &Path) -> bool {
-    let found = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::empty());
-    found.is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT)) || begins_file_system(path)
-}
-
-/// Whether a folder is on a different file system from its parent, or has no parent.
-pub(crate) fn begins_file_system(path: &Path) -> bool {
-    let both = path.metadata().ok().zip(path.join("..").metadata().ok());
-    both.is_some_and(|(here, above)| here.dev() != above.dev() || here.ino() == above.ino())
-}
-
-/// Returns a mount point at or above `path` that `/etc/fstab` lists but at which nothing is mounted.
-pub fn missing_above(path: &Path) -> Option<PathBuf> {
-    missing_in(&String::from_utf8_lossy(&std::fs::read("/etc/fstab").unwrap_or_default()), path)
-}
-
-fn missing_in(fstab: &str, path: &Path) -> Option<PathBuf> {
-    points_in(fstab).into_iter().find(|point| path.starts_with(point) && !is_mount_point(point))
-}
-
-fn points_in(fstab: &str) -> Vec<PathBuf> {
-    let lines = fstab.lines().filter(|line| !line.trim_start().starts_with('#'));
-    let points = lines.filter_map(|line| line.split_whitespace().nth(1)).filter(|point| point.starts_with('/'));
-    points.map(|point| point.replace(r"\040", " ").into()).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,18 +66,5 @@ mod tests {
         let plain = tempfile::tempdir().unwrap();
         let paths = [Path::new("/"), Path::new("/proc"), plain.path(), &plain.path().join("missing")];
         assert_eq!(paths.map(|path| require(path).is_ok()), [true, true, false, false]);
-    }
-
-    #[test]
-    fn only_the_mounts_above_a_path_are_missed() {
-        let fstab = "/dev/a / ext4\n//nas/x /no/share cifs\n";
-        assert_eq!(missing_in(fstab, Path::new("/no/share/sent")), Some("/no/share".into()));
-        assert_eq!(missing_in(fstab, Path::new("/no/shared/sent")), None);
-    }
-
-    #[test]
-    fn comments_and_swap_have_no_mount_points() {
-        let fstab = " #/dev/a /old ext4\n/dev/b none swap\n\n//nas/x\t/mnt/two\\040words cifs nofail 0 0\n";
-        assert_eq!(points_in(fstab), [Path::new("/mnt/two words")]);
     }
 }

@@ -7,7 +7,7 @@ use metrics::{Gauge, gauge};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::fmt::Display;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ const ALERT_AFTER: Duration = Duration::from_secs(15);
 /// The interval at which an alert is repeated. Each repeat costs the organisation's nodes a sync.
 pub(crate) const ALERT_EVERY: Duration = Duration::from_secs(60);
 
-/// How often a share is asked whether its server still answers.
+/// How often a folder is asked whether it still answers.
 const PROBE_EVERY: Duration = Duration::from_secs(10);
 const SILENT_SHARE: &str = "its file server does not answer. If the share has been replaced since, restart the node";
 
@@ -124,9 +124,7 @@ impl Status {
         let probing = async {
             loop {
                 tick(PROBE_EVERY).await;
-                if is_on_share(&folder.path) {
-                    self.probe(folder.path.clone()).await;
-                }
+                self.probe(&folder.path).await;
             }
         };
         tokio::select! {
@@ -136,13 +134,16 @@ impl Status {
         }
     }
 
-    async fn probe(&self, path: PathBuf) {
+    async fn probe(&self, path: &Path) {
+        let asked = path.to_owned();
         // Unlike `stat`, this call is never answered from a cache. Its errors are for the sessions to report.
-        let mut answer = pin!(blocking(move || _ = rustix::fs::statfs(&path)));
+        let mut answer = pin!(blocking(move || _ = rustix::fs::statfs(&asked)));
         let mut was_silent = false;
         while timeout(ALERT_AFTER, &mut answer).await.is_err() {
-            self.pause(&SILENT_SHARE);
-            was_silent = true;
+            if is_on_share(path) {
+                self.pause(&SILENT_SHARE);
+                was_silent = true;
+            }
         }
         if was_silent {
             self.resume();

@@ -10,7 +10,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use waybill_broker::settings::Review;
 use waybill_connector::store::object::BucketAddress;
-use waybill_folders::missing_mount_above;
 use waybill_recovery::BackupFiles;
 use waybill_setup::config::{NamedPath, Purpose};
 use waybill_setup::directory::account::Account;
@@ -20,7 +19,7 @@ use waybill_setup::directory::node_units::{UpdatedUnits, update_units};
 use waybill_setup::directory::securing::{Securing, SecuringPlan};
 use waybill_setup::directory::service::{Service, service_name};
 use waybill_setup::directory::{NodeDir, SetupError};
-use waybill_storage::mount_table::resolve_locally;
+use waybill_storage::mount_table::{missing_mount_above, resolve_locally};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -119,19 +118,18 @@ fn check_restart(service: &Service, account: Account, securing: &SecuringPlan) -
     if let Some(reason) = service.why_it_cannot_listen(&securing.config().addresses(&prepared))? {
         return Err(refused(reason));
     }
-    for NamedPath { setting, path, purpose } in securing.paths() {
-        let path = resolve_locally(&service.dir().join(path));
-        // A node starts without the folders of its sources, sinks and archive, and is about to get its own directory.
+    let own_dir = resolve_locally(&service.dir());
+    let mut needed = securing.paths();
+    // A node starts without the folders of its sources, sinks and archive, and is about to get its own directory.
+    needed.retain_mut(|NamedPath { setting, path, purpose }| {
+        *path = resolve_locally(&own_dir.join(&path));
         let is_optional = ["source.", "sink.", "receipt.archive."].iter().any(|table| setting.starts_with(table));
-        let is_own = path.starts_with(resolve_locally(&service.dir()));
-        let need = match purpose {
-            Purpose::File if !is_own && path.exists() && !account.can_read(&path) => "read",
-            Purpose::Folder if !is_own && !is_optional && !account.can_write(&path) => "write to",
-            _ => continue,
-        };
-        return Err(refused(format!("the user waybill cannot {need} {}, which {setting} names", path.display())));
-    }
-    Ok(())
+        let is_needed = *purpose == Purpose::File && path.exists() || *purpose == Purpose::Folder && !is_optional;
+        is_needed && !path.starts_with(&own_dir)
+    });
+    let Some(NamedPath { setting, path, purpose }) = Service::unusable(account, &needed).pop() else { return Ok(()) };
+    let need = if *purpose == Purpose::File { "read" } else { "write to" };
+    Err(refused(format!("the user waybill cannot {need} {}, which {setting} names", path.display())))
 }
 
 /// Creates the backups' folder for the service's user, unless its disk is missing.

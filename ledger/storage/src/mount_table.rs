@@ -4,13 +4,17 @@
 //! without a share, such as reading the configuration, must therefore not touch it at all.
 
 use crate::hint::Hint;
+use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
 use std::ffi::OsString;
 use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 /// The beginnings of the types of file systems that wait for a server or a program.
 const SHARES: [&str; 10] = ["nfs", "cifs", "smb", "fuse", "autofs", "9p", "ceph", "afs", "lustre", "gpfs"];
-/// How the kernel writes the characters that would end a field. The backslash comes last, or we would decode twice.
+/// How the kernel and `/etc/fstab` write the characters that would end a field. The backslash comes last, or we would
+/// decode twice.
 const ESCAPES: [(&str, &str); 4] = [(r"\040", " "), (r"\011", "\t"), (r"\012", "\n"), (r"\134", r"\")];
 /// Linux follows as many links in one path.
 const LINKS_MAX: usize = 40;
@@ -33,14 +37,17 @@ pub fn mounts() -> Vec<Mount> {
 }
 
 fn parse(mountinfo: &str) -> Vec<Mount> {
-    let path = |field: &str| ESCAPES.iter().fold(field.to_owned(), |path, (code, it)| path.replace(code, it)).into();
     let mount = |line: &str| {
         let mut fields = line.split(' ').skip(3);
-        let root = path(fields.next()?);
-        let point = path(fields.next()?);
+        let root = unescaped(fields.next()?);
+        let point = unescaped(fields.next()?);
         Some(Mount { root, point, kind: fields.skip_while(|field| *field != "-").nth(1)?.to_owned() })
     };
     mountinfo.lines().filter_map(mount).collect()
+}
+
+fn unescaped(field: &str) -> PathBuf {
+    ESCAPES.iter().fold(field.to_owned(), |path, (code, it)| path.replace(code, it)).into()
 }
 
 /// Returns an absolute path without links and without `..`. The part that lies on a share, or that does not exist, is
@@ -84,6 +91,40 @@ fn resolve_beside(path: &Path, shares: &[PathBuf]) -> PathBuf {
     resolved
 }
 
+/// Whether something is mounted at this path, including a bind mount within one file system. This blocks
+/// if the path is on a share whose server is down.
+pub fn is_mount_point(path: &Path) -> bool {
+    let found = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::empty());
+    found.is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT)) || begins_file_system(path)
+}
+
+/// Whether a folder is on a different file system from its parent, or has no parent. This can block too.
+pub fn begins_file_system(path: &Path) -> bool {
+    let both = path.metadata().ok().zip(path.join("..").metadata().ok());
+    both.is_some_and(|(here, above)| here.dev() != above.dev() || here.ino() == above.ino())
+}
+
+/// Returns a mount point at or above `path` that `/etc/fstab` lists but at which nothing is mounted. This can
+/// block too.
+pub fn missing_mount_above(path: &Path) -> Option<PathBuf> {
+    let fstab = match fs::read("/etc/fstab") {
+        // Containers often have no such file.
+        Err(error) if error.kind() == ErrorKind::NotFound => return None,
+        read => read.or_log("no mount is taken for missing")?,
+    };
+    missing_in(&String::from_utf8_lossy(&fstab), path)
+}
+
+fn missing_in(fstab: &str, path: &Path) -> Option<PathBuf> {
+    points_in(fstab).into_iter().find(|point| path.starts_with(point) && !is_mount_point(point))
+}
+
+fn points_in(fstab: &str) -> Vec<PathBuf> {
+    let lines = fstab.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let points = lines.filter_map(|line| line.split_whitespace().nth(1)).filter(|point| point.starts_with('/'));
+    points.map(unescaped).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -123,5 +164,18 @@ mod tests {
         assert_eq!(resolve("./absolute/../away/missing", &[]), Path::new("/etc/missing"));
         assert_eq!(resolve("./absolute/../away/missing", &[dir.join("share")]), dir.join("share/away/missing"));
         assert_eq!(resolve("loop/a", &[]), dir.join("loop/a"));
+    }
+
+    #[test]
+    fn only_the_mounts_above_a_path_are_missed() {
+        let fstab = "/dev/a / ext4\n//nas/x /no/share cifs\n";
+        assert_eq!(missing_in(fstab, Path::new("/no/share/sent")), Some("/no/share".into()));
+        assert_eq!(missing_in(fstab, Path::new("/no/shared/sent")), None);
+    }
+
+    #[test]
+    fn comments_and_swap_have_no_mount_points() {
+        let fstab = " #/dev/a /old ext4\n/dev/b none swap\n\n//nas/x\t/mnt/two\\040words cifs nofail 0 0\n";
+        assert_eq!(points_in(fstab), [Path::new("/mnt/two words")]);
     }
 }

@@ -25,6 +25,7 @@ use waybill_broker::broker::Broker;
 use waybill_broker::files::PARTS_MAX;
 use waybill_ledger::genesis::Agreement;
 use waybill_storage::files::DiskSpace;
+use waybill_storage::mount_table;
 use waybill_tasks::blocking;
 use waybill_types::digest::Hasher;
 use waybill_types::{Digest, NetworkId, NodeId, hex};
@@ -317,7 +318,7 @@ impl NewFile {
 fn create(folder: &Folder, mount: Option<PathBuf>) -> io::Result<()> {
     let path = folder.resolved();
     mounts::require_writable(&path)?;
-    mount.or_else(|| mounts::missing_above(&path)).iter().try_for_each(|point| mounts::require(point))?;
+    mount.or_else(|| mount_table::missing_mount_above(&path)).iter().try_for_each(|point| mounts::require(point))?;
     // The archive may hold records' content, which other users of the machine must not read.
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o770).create(&folder.path);
     created.map_err(|error| io::Error::other(format!("{folder} cannot be created: {error}")))

@@ -16,6 +16,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use waybill_storage::mount_table::{begins_file_system, is_mount_point, missing_mount_above};
 use waybill_tasks::blocking;
 
 /// Entries that show a folder to be a home directory, also of a user whom this machine does not know.
@@ -132,8 +133,7 @@ impl Disk {
         match &self.mount {
             Some(mount) => mounts::require(mount)?,
             None => {
-                let known =
-                    mounts::missing_above(&path).into_iter().chain(remembered.clone()).chain(last_mount.clone());
+                let known = missing_mount_above(&path).into_iter().chain(remembered.clone()).chain(last_mount.clone());
                 known.filter(|point| path.starts_with(point)).try_for_each(|point| mounts::require(&point))?;
             }
         }
@@ -146,12 +146,12 @@ impl Disk {
             })
         };
         if let Some(point) =
-            path.ancestors().find(|it| mounts::is_mount_point(it)).filter(|it| is_better(it, last_mount.as_deref()))
+            path.ancestors().find(|it| is_mount_point(it)).filter(|it| is_better(it, last_mount.as_deref()))
         {
             *last_mount = Some(point.to_owned());
         }
         if let Some(point) =
-            path.ancestors().find(|it| mounts::begins_file_system(it)).filter(|it| is_better(it, remembered.as_deref()))
+            path.ancestors().find(|it| begins_file_system(it)).filter(|it| is_better(it, remembered.as_deref()))
         {
             write_path(state, Row::MountPoint, point);
         }

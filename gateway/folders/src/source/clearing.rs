@@ -5,7 +5,6 @@ use super::Source;
 use crate::medium::aside::{Aside, Cleared};
 use crate::medium::folder::Folder;
 use crate::medium::{Medium, Stamp, changed};
-use crate::mounts;
 use crate::root::Root;
 use crate::session::{ALERT_EVERY, Failure};
 use crate::settings::AfterDelivery;
@@ -20,6 +19,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 use waybill_ledger::findings::Check;
+use waybill_storage::mount_table;
 
 const CLEARED_AT_ONCE: usize = 8;
 /// The pause between two passes, each of which goes over all originals that are set aside.
@@ -171,7 +171,7 @@ impl Source {
 
 /// Opens `move.to` and creates it if need be, but not below the mount point of a disk that is not mounted.
 fn open_destination(folder: &Folder) -> io::Result<Root> {
-    match mounts::missing_above(&folder.resolved()) {
+    match mount_table::missing_mount_above(&folder.resolved()) {
         Some(point) => Err(io::Error::other(format!(
             "move.to is below {}, where nothing is mounted: mount it, or remove it from /etc/fstab",
             point.display()

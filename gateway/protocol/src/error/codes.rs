@@ -30,6 +30,11 @@ pub enum Retriability {
 }
 
 impl Refusal {
+    /// Whether a batch is there, but cannot be given to a consumer until an operator acts.
+    pub const fn is_of_unreadable_batch(self) -> bool {
+        matches!(self, Self::KeyLost | Self::BatchTooLarge)
+    }
+
     /// The numeric code for this refusal in this API and version.
     pub const fn code_for(self, api: Api, version: i16) -> i16 {
         self.kafka_for(api, version).code()
@@ -51,8 +56,9 @@ impl Refusal {
             (Api::Fetch, Kafka::OffsetNotAvailable) if version <= 10 => Kafka::NotLeaderOrFollower,
 
             // For a code that it does not expect, Java's share consumer before Kafka 4.4 drops the records of other
-            // partitions that it has collected in the same poll. It reports this code, and keeps them.
-            (Api::ShareFetch, _) if matches!(self, Self::KeyLost | Self::BatchTooLarge) => Kafka::CorruptMessage,
+            // partitions that it has collected in the same poll. It reports this code, and keeps them. Other clients
+            // must get the usual code, because franz-go retries this one in silence.
+            (Api::ShareFetch, _) if self.is_of_unreadable_batch() => Kafka::CorruptMessage,
 
             // Kafka substitutes the same code, because not every producer resends a batch after a coordinator's error.
             (

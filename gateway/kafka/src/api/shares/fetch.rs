@@ -353,7 +353,7 @@ fn response(mut delivered: BTreeMap<Key, Delivery>, acknowledged: &Results, is_j
         let (code, message) = error(acknowledged.get(&key).and_then(Option::as_ref));
         let refusal = refusal.filter(|refusal| is_reported(*refusal));
         // The code of these refusals does not say what has happened.
-        let reason = refusal.filter(|it| matches!(it, Refusal::KeyLost | Refusal::BatchTooLarge)).map(why_unread);
+        let reason = refusal.filter(|it| it.is_of_unreadable_batch()).map(why_unread);
         let partition = PartitionData::default()
             .with_partition_index(index)
             .with_error_code(refusal.map_or(0, code_of))
