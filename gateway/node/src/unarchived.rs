@@ -17,8 +17,9 @@ use waybill_connector::BatchCopy;
 use waybill_consensus::node::Node;
 use waybill_ledger::organisation::Command;
 use waybill_ledger::organisation::sinks::{Archived, Mark, SinkId};
+use waybill_ledger::state_machine::may_read;
 use waybill_receipts::archiving::released_before;
-use waybill_types::{Codec, LedgerId, NodeId};
+use waybill_types::{Codec, LedgerId, NodeId, Offset};
 
 const LEDGER_TIMEOUT: Duration = Duration::from_secs(5);
 /// For this long after a start, the archives of dismissed nodes count too. By then a restored node has taken over its
@@ -50,8 +51,7 @@ fn mark(node: &Node, ledger: LedgerId, counts: impl Fn(&Archived) -> bool) -> Op
     let is_running = |id: &SinkId| !is_dismissed(node, id.0) || node.serving_for() < TAKEN_OVER_WITHIN;
     let counted = archives.iter().filter(|(id, archived)| counts(archived) && is_running(id));
     let marks = counted.map(|(_, archived)| archived.marks.get(&ledger).copied().unwrap_or_default());
-    let marks =
-        marks.map(|mark| Mark { deleted_before: released_before(node.global(), ledger, node.org(), mark), ..mark });
+    let marks = marks.map(|mark| Mark { deleted_before: finished_before(node, ledger, mark), ..mark });
     let least = marks.reduce(|one, other| Mark {
         height: one.height.min(other.height),
         tree_size: one.tree_size.min(other.tree_size),
@@ -61,6 +61,26 @@ fn mark(node: &Node, ledger: LedgerId, counts: impl Fn(&Archived) -> bool) -> Op
     });
     // A private topic has no receipts.
     least.filter(|_| node.global().topic_by_id(ledger.topic).is_none_or(|known| !known.topic.is_at_home()))
+}
+
+/// Returns the offset before which an archive that has passed `mark` has taken every batch that our nodes can have.
+///
+/// A mark from a revocation counts only until the next grant, even if that grant has been revoked again since.
+pub fn finished_before(node: &Node, ledger: LedgerId, mark: Mark) -> Offset {
+    // A later revocation came in a later block, when the ledger already had all of the mark's batches.
+    let may_be_outdated = mark.deleted_before == Mark::CLOSED
+        && mark.height < node.global().whole_height(ledger)
+        && end_of_access(node, ledger).is_some_and(|end| end >= mark.next_offset);
+    if may_be_outdated { 0 } else { released_before(node.global(), ledger, node.org(), mark) }
+}
+
+/// Returns the ledger's end offset at the last moment at which our replica let us read, if it ever did.
+fn end_of_access(node: &Node, ledger: LedgerId) -> Option<Offset> {
+    let reader = &node.replica(ledger)?.reader;
+    match reader.config().is_some_and(|config| may_read(&config, node.org())) {
+        true => Some(reader.log_end_offset()),
+        false => reader.involved().former_readers.get(node.org()).copied(),
+    }
 }
 
 /// Whether a node that was one of ours has left the organisation.

@@ -8,13 +8,15 @@ use super::setbacks::{Place, Setback};
 use std::ops::Range;
 use waybill_ledger::organisation::sinks::Mark;
 use waybill_ledger::state_machine::may_read;
+use waybill_node::unarchived::finished_before;
 use waybill_node::whereabouts::Whereabouts;
 use waybill_receipts::archiving;
 use waybill_receipts::archiving::Due;
 use waybill_tasks::blocking;
 use waybill_types::{LedgerId, Offset};
 
-/// The offsets that have gone out of reach between two marks. Empty if we could never read the ledger.
+/// The offsets that may have gone out of reach between two marks. After a new grant, that includes those which were out
+/// of reach during the revocation. The range is empty if we could never read the ledger.
 pub(super) fn offsets(archive: &Archive, ledger: LedgerId, before: Mark, now: Mark) -> Range<Offset> {
     let ledgers = &archive.broker.ledgers;
     let could_read = ledgers.consensus.replica(ledger).is_none_or(|replica| {
@@ -22,7 +24,8 @@ pub(super) fn offsets(archive: &Archive, ledger: LedgerId, before: Mark, now: Ma
             || replica.reader.involved().former_readers.contains_key(&ledgers.org)
     });
     // A deleted topic's last blocks can come after the mark that shows its deletion.
-    if could_read { before.out_of_reach_before()..now.out_of_reach_before() } else { 0..0 }
+    let first = finished_before(&ledgers.consensus, ledger, before).min(before.next_offset);
+    if could_read { first..now.out_of_reach_before() } else { 0..0 }
 }
 
 /// Removes the first offsets from the range, and returns their batches that our nodes have stored and that were

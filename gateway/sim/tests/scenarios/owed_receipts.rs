@@ -208,6 +208,32 @@ fn an_archive_takes_a_backlog_that_expires_just_after_a_new_grant() {
 }
 
 #[test]
+fn an_archive_takes_an_unsigned_backlog_that_expires_just_after_a_new_grant() {
+    scenario(|sim| {
+        read_backlog_between_two_rounds(sim, Some("withhold-receipts"));
+        sim.delete_records("acme", "orders", 2);
+        archives(sim, "globex", &[VALUE]);
+    });
+}
+
+#[test]
+fn an_archive_takes_a_backlog_that_is_granted_and_revoked_again_between_two_rounds() {
+    let withholding = Some("withhold-receipts");
+    for (misdeed, restarts) in [(None, false), (withholding, false), (withholding, true)] {
+        scenario(move |sim| {
+            read_backlog_between_two_rounds(sim, misdeed);
+            sim.delete_records("acme", "orders", 2);
+            sim.revoke("acme", "globex", "orders");
+            if restarts {
+                sim.kill_and_restart(&["globex"]);
+            }
+            archives(sim, "globex", &[VALUE]);
+            forgets_payloads(sim, "globex");
+        });
+    }
+}
+
+#[test]
 fn a_new_grant_does_not_make_the_archive_miss_the_content_of_an_unsigned_batch() {
     scenario(|sim| {
         configure(sim, "globex");
@@ -369,6 +395,29 @@ fn while_globex_is_down(sim: &mut Sim, settings: &[(&str, &str)], act: impl FnOn
     act(sim);
     sim.sleep(Duration::from_secs(5));
     sim.start(&["globex"]);
+}
+
+/// globex's archive passes offset 1 during a revocation. Long before its next round, globex gets a new grant and reads
+/// that record. With the misdeed `withhold-receipts`, the record stays unsigned, as it would behind a slow ledger.
+fn read_backlog_between_two_rounds(sim: &mut Sim, misdeed: Option<&str>) {
+    configure(sim, "globex");
+    sim.configure("globex", "receipt.archive.interval.ms", "30000");
+    sim.make_corruptible(&["globex"]);
+    sim.core(&["acme", "globex"]);
+    sim.share("acme", "orders", &[AT_ONCE], &["globex"]);
+    sim.send("acme", "orders", "a=first");
+    sim.has_signed("acme", "orders", 0, "received globex");
+    sim.revoke("acme", "globex", "orders");
+    sim.send("acme", "orders", &format!("b={VALUE}"));
+    sim.sleep(SETTLED);
+    // The round after a start ends within a few seconds.
+    sim.kill_and_restart(&["globex"]);
+    sim.sleep(Duration::from_secs(10));
+    archives(sim, "globex", &["\"first\""]);
+    misdeed.inspect(|misdeed| sim.misbehave("globex", misdeed));
+    sim.grant("acme", "globex", "orders");
+    sim.reads("globex", "acme.orders", &format!("0:a=first 1:b={VALUE}"));
+    sim.sleep(Duration::from_secs(2));
 }
 
 /// globex reads the first record of a new topic `orders`, and loses its power before the receipt has reached the owner.
