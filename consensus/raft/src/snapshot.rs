@@ -14,8 +14,8 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -58,10 +58,11 @@ impl Wire for Applied {
     }
 }
 
-/// A snapshot on the disk.
+/// A snapshot on the disk. Its file stays for as long as this value or a clone of it exists, even if a newer snapshot
+/// replaces it, because a member stops if it cannot open a snapshot that it has just looked up.
 #[derive(Clone, Debug)]
 pub(super) struct Stored {
-    path: PathBuf,
+    path: Arc<Path>,
     /// Whether its digest has been checked since this process started.
     is_verified: Arc<AtomicBool>,
     /// The machine's meta, as bytes.
@@ -94,6 +95,8 @@ impl Stored {
 pub(super) struct Snapshots {
     dir: PathBuf,
     newest: Mutex<Option<Stored>>,
+    /// The paths of the snapshots that were handed out. Files are renamed and removed only under this lock.
+    in_use: Mutex<Vec<Weak<Path>>>,
     made: AtomicU64,
 }
 
@@ -102,7 +105,8 @@ impl Snapshots {
     /// snapshot are removed. It fails if a snapshot cannot be read for any reason but damage.
     pub fn open(dir: &Path) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
-        let this = Self { dir: dir.to_owned(), newest: Mutex::new(None), made: AtomicU64::new(0) };
+        let this =
+            Self { dir: dir.to_owned(), newest: Mutex::new(None), in_use: Mutex::default(), made: AtomicU64::new(0) };
         let mut newest: Option<Stored> = None;
         for entry in fs::read_dir(dir)? {
             let path = entry?.path();
@@ -121,7 +125,7 @@ impl Snapshots {
             }
         }
         if let Some(newest) = newest {
-            this.keep(newest)?;
+            this.keep(&newest, &mut this.in_use.lock())?;
         }
         Ok(this)
     }
@@ -203,10 +207,12 @@ impl Snapshots {
         let adopted = written.and_then(|()| verify(path)).and_then(|mut stored| {
             accept(&stored)?;
             let index = stored.meta.last_log_id.map_or(0, |log_id| log_id.index);
-            stored.path = self.dir.join(format!("{index:016x}-{}.snapshot", stored.digest_prefix()));
+            stored.path = self.dir.join(format!("{index:016x}-{}.snapshot", stored.digest_prefix())).into();
+            let mut in_use = self.in_use.lock();
             fs::rename(path, &stored.path)?;
             File::open(&self.dir)?.sync_all()?;
-            self.keep(stored)
+            self.keep(&stored, &mut in_use)?;
+            Ok(stored)
         });
         if adopted.is_err() {
             let _may_have_been_renamed = fs::remove_file(path);
@@ -214,22 +220,26 @@ impl Snapshots {
         adopted
     }
 
-    /// Makes `stored` the newest snapshot unless there is a newer one, and removes the others. An outdated `stored`
-    /// (made here while a newer one arrived from the leader) is kept until the next call, because its creator is about
-    /// to open it.
-    fn keep(&self, stored: Stored) -> io::Result<Stored> {
+    /// Makes `stored` the newest snapshot unless there is a newer one, and removes the files that nobody uses. A later
+    /// call removes those that are still in use.
+    fn keep(&self, stored: &Stored, in_use: &mut Vec<Weak<Path>>) -> io::Result<()> {
         let mut newest = self.newest.lock();
         if newest.as_ref().is_none_or(|newest| !stored.is_older_than(newest)) {
             *newest = Some(stored.clone());
         }
-        let kept = [Some(&stored.path), newest.as_ref().map(|newest| &newest.path)];
+        drop(newest);
+        in_use.retain(|path| path.strong_count() > 0);
+        in_use.push(Arc::downgrade(&stored.path));
+        let kept = Vec::from_iter(in_use.iter().filter_map(Weak::upgrade));
         for entry in fs::read_dir(&self.dir)? {
             let path = entry?.path();
-            if path.extension().is_some_and(|extension| extension == "snapshot") && !kept.contains(&Some(&path)) {
+            if path.extension().is_some_and(|extension| extension == "snapshot")
+                && kept.iter().all(|kept| **kept != path)
+            {
                 fs::remove_file(&path)?;
             }
         }
-        Ok(stored)
+        Ok(())
     }
 }
 
@@ -261,7 +271,7 @@ fn open_with(
     let mut file = File::open(path)?;
     let file_bytes = file.metadata()?.len();
     let Description { applied_bytes, applied, body_bytes, digest } = read(&mut file, file_bytes)?;
-    let path = path.to_owned();
+    let path = Arc::from(path);
     let is_verified = Arc::new(AtomicBool::new(verifies));
     Ok(Stored { path, is_verified, meta: openraft_meta(&applied, &digest), applied_bytes, applied, body_bytes })
 }
@@ -424,6 +434,21 @@ mod tests {
         // An older one does not displace it.
         make(&again, 6, b"six");
         assert_eq!(body(&again.newest().unwrap()), b"seven");
+    }
+
+    #[test]
+    fn a_replaced_snapshot_can_be_opened_by_whoever_looked_it_up_and_is_removed_later() {
+        let dir = tempfile::tempdir().unwrap();
+        let snapshots = Snapshots::open(dir.path()).unwrap();
+        make(&snapshots, 5, b"five");
+        let looked_up = snapshots.newest_verified().unwrap();
+        let outdated = make(&snapshots, 4, b"four");
+        make(&snapshots, 7, b"seven");
+        make(&snapshots, 8, b"eight");
+        assert_eq!((body(&looked_up), body(&outdated)), (b"five".to_vec(), b"four".to_vec()));
+        drop((looked_up, outdated));
+        make(&snapshots, 9, b"nine");
+        assert_eq!(names(dir.path()).len(), 1);
     }
 
     #[test]
