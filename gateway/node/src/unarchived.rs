@@ -65,9 +65,11 @@ fn mark(node: &Node, ledger: LedgerId, counts: impl Fn(&Archived) -> bool) -> Op
 
 /// Returns the offset before which an archive that has passed `mark` has taken every batch that our nodes can have.
 ///
-/// A mark from a revocation counts only until the next grant, even if that grant has been revoked again since.
+/// A mark from a revocation counts only until the next grant, even if that grant has been revoked again since. The
+/// archive's alert about missed content uses [`released_before`], because this stricter value could make it false.
 pub fn finished_before(node: &Node, ledger: LedgerId, mark: Mark) -> Offset {
-    // A later revocation came in a later block, when the ledger already had all of the mark's batches.
+    // A second revocation leaves two signs: a block after the mark's, and access that ended at or after the mark's
+    // next offset.
     let may_be_outdated = mark.deleted_before == Mark::CLOSED
         && mark.height < node.global().whole_height(ledger)
         && end_of_access(node, ledger).is_some_and(|end| end >= mark.next_offset);
@@ -75,7 +77,7 @@ pub fn finished_before(node: &Node, ledger: LedgerId, mark: Mark) -> Offset {
 }
 
 /// Returns the ledger's end offset at the last moment at which our replica let us read, if it ever did.
-fn end_of_access(node: &Node, ledger: LedgerId) -> Option<Offset> {
+pub fn end_of_access(node: &Node, ledger: LedgerId) -> Option<Offset> {
     let reader = &node.replica(ledger)?.reader;
     match reader.config().is_some_and(|config| may_read(&config, node.org())) {
         true => Some(reader.log_end_offset()),

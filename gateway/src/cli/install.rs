@@ -127,7 +127,9 @@ fn check_restart(service: &Service, account: Account, securing: &SecuringPlan) -
         let is_needed = *purpose == Purpose::File && path.exists() || *purpose == Purpose::Folder && !is_optional;
         is_needed && !path.starts_with(&own_dir)
     });
-    let Some(NamedPath { setting, path, purpose }) = Service::unusable(account, &needed).pop() else { return Ok(()) };
+    let Some(NamedPath { setting, path, purpose }) = Service::unusable(account, &needed).into_iter().next() else {
+        return Ok(());
+    };
     let need = if *purpose == Purpose::File { "read" } else { "write to" };
     Err(refused(format!("the user waybill cannot {need} {}, which {setting} names", path.display())))
 }

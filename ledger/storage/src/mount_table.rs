@@ -1,7 +1,8 @@
-//! This module reads the process's mounts, and resolves paths without asking a file server.
+//! This module reads the process's mounts, and resolves paths by them.
 //!
 //! A request to a share whose server is down can block for ever, and cannot always be interrupted. Whatever must work
-//! without a share, such as reading the configuration, must therefore not touch it at all.
+//! without a share, such as reading the configuration, must therefore not touch it at all. Only
+//! [`is_mount_point`], [`begins_file_system`] and [`missing_mount_above`] ask a file server, and can block.
 
 use crate::hint::Hint;
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
@@ -91,21 +92,19 @@ fn resolve_beside(path: &Path, shares: &[PathBuf]) -> PathBuf {
     resolved
 }
 
-/// Whether something is mounted at this path, including a bind mount within one file system. This blocks
-/// if the path is on a share whose server is down.
+/// Whether something is mounted at this path, including a bind mount within one file system.
 pub fn is_mount_point(path: &Path) -> bool {
     let found = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::empty());
     found.is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT)) || begins_file_system(path)
 }
 
-/// Whether a folder is on a different file system from its parent, or has no parent. This can block too.
+/// Whether a folder is on a different file system from its parent, or has no parent.
 pub fn begins_file_system(path: &Path) -> bool {
     let both = path.metadata().ok().zip(path.join("..").metadata().ok());
     both.is_some_and(|(here, above)| here.dev() != above.dev() || here.ino() == above.ino())
 }
 
-/// Returns a mount point at or above `path` that `/etc/fstab` lists but at which nothing is mounted. This can
-/// block too.
+/// Returns a mount point at or above `path` that `/etc/fstab` lists but at which nothing is mounted.
 pub fn missing_mount_above(path: &Path) -> Option<PathBuf> {
     let fstab = match fs::read("/etc/fstab") {
         // Containers often have no such file.

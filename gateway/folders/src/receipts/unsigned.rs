@@ -7,8 +7,7 @@ use super::Archive;
 use super::setbacks::{Place, Setback};
 use std::ops::Range;
 use waybill_ledger::organisation::sinks::Mark;
-use waybill_ledger::state_machine::may_read;
-use waybill_node::unarchived::finished_before;
+use waybill_node::unarchived::{end_of_access, finished_before};
 use waybill_node::whereabouts::Whereabouts;
 use waybill_receipts::archiving;
 use waybill_receipts::archiving::Due;
@@ -18,13 +17,12 @@ use waybill_types::{LedgerId, Offset};
 /// The offsets that may have gone out of reach between two marks. After a new grant, that includes those which were out
 /// of reach during the revocation. The range is empty if we could never read the ledger.
 pub(super) fn offsets(archive: &Archive, ledger: LedgerId, before: Mark, now: Mark) -> Range<Offset> {
-    let ledgers = &archive.broker.ledgers;
-    let could_read = ledgers.consensus.replica(ledger).is_none_or(|replica| {
-        replica.reader.config().is_some_and(|config| may_read(&config, &ledgers.org))
-            || replica.reader.involved().former_readers.contains_key(&ledgers.org)
-    });
-    // A deleted topic's last blocks can come after the mark that shows its deletion.
-    let first = finished_before(&ledgers.consensus, ledger, before).min(before.next_offset);
+    let node = &archive.broker.ledgers.consensus;
+    let could_read = node.replica(ledger).is_none() || end_of_access(node, ledger).is_some();
+    let finished = finished_before(node, ledger, before);
+    // A deleted topic's last blocks can come after the mark that shows its deletion, so the search never begins after
+    // that mark's next offset.
+    let first = finished.min(before.next_offset);
     if could_read { first..now.out_of_reach_before() } else { 0..0 }
 }
 

@@ -39,12 +39,9 @@ impl<'a> Work<'a> {
         Ok(turn)
     }
 
-    /// Waits for other partitions between removing payloads and destroying them, if our stores gain by that. It gives
-    /// up this partition's `turn` meanwhile, and returns a new one.
+    /// Waits for other partitions between removing payloads and destroying them, so that one rewrite serves all. It
+    /// gives up this partition's `turn` meanwhile, and returns a new one.
     pub(super) async fn await_other_removals(self, turn: SemaphorePermit<'a>) -> SemaphorePermit<'a> {
-        if !self.destroys_in_bulk() {
-            return turn;
-        }
         drop(turn);
         let began = Instant::now();
         *self.reconciler.last_removal.lock() = began;

@@ -414,7 +414,9 @@ fn read_backlog_between_two_rounds(sim: &mut Sim, misdeed: Option<&str>) {
     sim.kill_and_restart(&["globex"]);
     sim.sleep(Duration::from_secs(10));
     archives(sim, "globex", &["\"first\""]);
-    misdeed.inspect(|misdeed| sim.misbehave("globex", misdeed));
+    if let Some(misdeed) = misdeed {
+        sim.misbehave("globex", misdeed);
+    }
     sim.grant("acme", "globex", "orders");
     sim.reads("globex", "acme.orders", &format!("0:a=first 1:b={VALUE}"));
     sim.sleep(Duration::from_secs(2));
