@@ -13,13 +13,14 @@ use waybill_broker::files::FileError;
 use waybill_consensus::node::Awaited;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 use waybill_ledger::partition::BatchEntry;
-use waybill_node::lookup;
+use waybill_node::lookup::Meant;
 use waybill_observe::detector::Signal;
 use waybill_protocol::batch::read_for_receipt;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_receipts::receipt::{ExportError, Exported, Extent, Selection, export_content_in_memory};
 use waybill_tasks::blocking;
 use waybill_types::content::Opening;
+use waybill_types::plural::count;
 use waybill_types::{LedgerId, Offset, OrgId, TopicId};
 
 /// How long reading a few batches may take, and how long a new file may take to be certified.
@@ -58,48 +59,61 @@ pub async fn export_file(
     which: WhichFile<'_>,
     receiver: Option<OrgId>,
 ) -> Result<FileReceipt, FileError> {
-    let entry = Box::pin(find_file(broker, session, topic, which)).await?;
+    let (entry, unread_later) = Box::pin(find_file(broker, session, topic, which)).await?;
     // Wait only for evidence here, since `prove_file` waits for the file's own countersignature.
-    let missing = MissingEvidence::await_topic(&broker.ledgers.consensus, entry.ledger.topic, Awaited::Evidence).await;
+    let mut missing =
+        MissingEvidence::await_topic(&broker.ledgers.consensus, entry.ledger.topic, Awaited::Evidence).await;
+    if unread_later > 0 {
+        missing.0.push(may_be_outdated(unread_later));
+    }
     let begun = session.begin(Change::export("file", "receipt", topic).with("offset", entry.base_offset));
     let proved = Box::pin(prove_file(broker, &entry, topic, receiver)).await;
     begun.end_with(proved.as_ref().err().map(ToString::to_string));
     proved.map(|(receipt, exported)| FileReceipt { receipt, exported, entry, missing })
 }
 
+/// Words the warning that a file may have been replaced by one whose name cannot be read now.
+pub fn may_be_outdated(unread_later: usize) -> String {
+    format!(
+        "this may not be the newest version: {} cannot be read now, since a sender is offline",
+        count(unread_later, "later file")
+    )
+}
+
 /// Finds a file's manifest. A topic that is in use knows its newest files and can pull their manifests, so it is tried
-/// first. Otherwise only our own copies are searched.
+/// first. Otherwise only our own copies are searched. Also returns how many unread files could be newer versions.
 async fn find_file(
     broker: &Broker,
     session: &Session,
     topic: &str,
     which: WhichFile<'_>,
-) -> Result<Arc<BatchEntry>, FileError> {
+) -> Result<(Arc<BatchEntry>, usize), FileError> {
     let (name, version) = match which {
         WhichFile::Latest(name) => (Some(name), None),
         WhichFile::Version(name, offset) => (name, Some(offset)),
     };
     let in_use = async {
         let files = broker.files.look_at(Some(session), topic).await?;
-        match (name, version) {
+        let file = match (name, version) {
             (Some(name), Some(offset)) => Box::pin(files.version_of(name, offset)).await,
             (None, Some(offset)) => Box::pin(files.version(offset)).await,
-            (name, None) => Box::pin(files.latest(name.unwrap_or_default())).await,
-        }
+            (name, None) => Box::pin(files.latest(&files.name_as_stored(name.unwrap_or_default()).await?)).await,
+        }?;
+        let unread_later = if version.is_none() { files.count_unread(Some(&file.entry))? } else { 0 };
+        Ok((file.entry, unread_later))
     };
-    let known = lookup::ever(&broker.naming, topic);
-    let may = |operation| known.as_ref().is_some_and(|known| session.may_on_known(&known.topic, operation));
+    session.check_unambiguous(topic)?;
+    let meant = session.look_up(topic).ok();
+    let may = |operation| meant.as_ref().is_some_and(|meant| session.may_on_known(meant.topic(), operation));
     // Skip the attempt if the user may only read and the organisation may only write. It would fail, and count as a
     // denial against the user.
     let is_tried = |named| {
         !may(AclOperation::Read)
             || [AclOperation::Read, AclOperation::Write].iter().any(|it| session.may_use(&named, *it))
     };
-    let failure = match lookup::current(&broker.naming, topic).is_some_and(is_tried) {
+    let failure = match meant.clone().and_then(Meant::current).is_some_and(is_tried) {
         true => match in_use.await {
-            Ok(file) => return Ok(file.entry),
-            // Clients do not know our own topic by its full name.
-            Err(FileError::NoTopic(_)) => FileError::NoFile,
+            Ok(found) => return Ok(found),
             Err(failure) => failure,
         },
         false => FileError::NoFile,
@@ -119,7 +133,7 @@ async fn find_file(
     }
     let ledger = LedgerId::new(found.topic.id, 0);
     let own = disclose::own_file(&broker.exchange, ledger, name, version, is_senders, TIMEOUT).await;
-    own.map_err(|refusal| unread_in(broker, ledger, refusal))?.map(|(entry, _)| entry).ok_or(failure)
+    own.map_err(|refusal| unread_in(broker, ledger, refusal))?.map(|(entry, _)| (entry, 0)).ok_or(failure)
 }
 
 async fn prove_file(

@@ -34,6 +34,7 @@
 //! | [`topics`], [`groups`] | the descriptions of topics and groups that the operations and the web page show |
 //! | [`content`] | the receipt of a file, for the operations and the web page |
 //! | [`missing_evidence`] | the warning that evidence may still be missing |
+//! | [`typed`] | times, lengths of time and settings, as people type them |
 //! | [`telemetry`] | the metrics of the process |
 //! | [`reply`], [`wire`] | responses and refusals, and signed values in JSON |
 #![deny(clippy::unwrap_used, clippy::panic)]
@@ -57,5 +58,6 @@ pub mod status;
 pub mod telemetry;
 mod token;
 pub mod topics;
+pub mod typed;
 mod uploads;
 pub mod wire;

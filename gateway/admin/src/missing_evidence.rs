@@ -5,8 +5,10 @@
 use axum::http::HeaderValue;
 use axum::response::Response;
 use waybill_consensus::node::{Awaited, Node, Outstanding};
+use waybill_ledger::state_machine::Topic;
 use waybill_node::hurrying::{self, Scope};
 use waybill_types::TopicId;
+use waybill_types::plural::count;
 
 /// A response has this header once for each warning. Its value is a sentence for people.
 pub const MISSING_EVIDENCE_HEADER: &str = "waybill-missing-evidence";
@@ -25,6 +27,13 @@ impl MissingEvidence {
     /// Waits for a topic's evidence, and returns warnings about whatever has not arrived.
     pub async fn await_topic(node: &Node, topic: TopicId, awaited: Awaited) -> Self {
         Self::of(node, &hurrying::before_reading(node, &Scope::Topic(topic), awaited).await)
+    }
+
+    /// Warns that an answer from this node's replicas leaves out the partitions that it does not follow.
+    pub fn of_unfollowed(node: &Node, topic: &Topic) -> Self {
+        let elsewhere = topic.ledgers().filter(|ledger| node.replica(*ledger).is_none()).count();
+        let warning = || format!("this leaves out {}, which this node does not follow", count(elsewhere, "partition"));
+        MissingEvidence(Vec::from_iter((elsewhere > 0).then(warning)))
     }
 
     /// Adds the warnings to the response that has the evidence.

@@ -11,6 +11,7 @@ use waybill_kafka::api::direct::ChangeError;
 use waybill_kafka::api::direct::records::is_transient;
 use waybill_ledger::state_machine::Visibility;
 use waybill_node::ledgers::Ledgers;
+use waybill_node::lookup::LookupError;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_receipts::audit::AuditError;
 use waybill_tasks::Failed;
@@ -34,9 +35,12 @@ impl Refused {
         Refused(StatusCode::FORBIDDEN, reason.to_string())
     }
 
-    /// Converts a denial by the gate into status 403.
+    /// Converts a denial by the gate into status 403. The gate also refuses an ambiguous name, which gets 409.
     pub fn denied(failure: Failure) -> Self {
-        Refused::forbidden(failure.explain())
+        match failure.refusal {
+            Refusal::InvalidRequest => Refused::conflict(failure.explain()),
+            _ => Refused::forbidden(failure.explain()),
+        }
     }
 
     /// Status 404: the route, or the thing that the request names, does not exist.
@@ -62,6 +66,15 @@ impl From<AuditError> for Refused {
             AuditError::UnknownTopic(_) | AuditError::AtHome(_) | AuditError::UnknownPartition { .. } => {
                 Refused::not_found(error)
             }
+        }
+    }
+}
+
+impl From<LookupError> for Refused {
+    fn from(error: LookupError) -> Self {
+        match error {
+            LookupError::Unknown(_) => Refused::not_found(error),
+            LookupError::Ambiguous(_) => Refused::conflict(error),
         }
     }
 }

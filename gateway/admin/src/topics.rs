@@ -24,6 +24,8 @@ pub struct Usage {
     pub recent_records: u64,
     /// Whether a ledger cannot be read, so that the other figures are too low.
     pub is_unreadable: bool,
+    /// How many of the partitions this node does not follow. The other figures leave them out.
+    pub partitions_elsewhere: usize,
 }
 
 /// Whether a producer of our organisation with `acks=all` could write to a partition at this node.
@@ -44,7 +46,11 @@ impl Usage {
     pub fn of(node: &Ledgers, ledgers: impl IntoIterator<Item = LedgerId>) -> Self {
         let mut sum = Usage::default();
         let since_ms = node.now_ms().saturating_sub(RECENT_SECONDS * 1000);
-        for replica in ledgers.into_iter().filter_map(|ledger| node.consensus.replica(ledger)) {
+        for ledger in ledgers {
+            let Some(replica) = node.consensus.replica(ledger) else {
+                sum.partitions_elsewhere += 1;
+                continue;
+            };
             match replica.reader.log_bytes().and_then(|stored| Ok((stored, replica.reader.sent_since(since_ms)?))) {
                 Ok((stored, (records, bytes))) => {
                     sum.stored_bytes += stored;
@@ -62,13 +68,18 @@ impl Usage {
 
     /// The stored size in words.
     pub fn stored(&self) -> String {
-        stored_size(self.stored_bytes, self.is_unreadable)
+        stored_size(self.stored_bytes, self.is_unreadable, self.partitions_elsewhere)
     }
 }
 
-/// A stored size in words, unless its ledger cannot be read.
-pub fn stored_size(bytes: u64, is_unreadable: bool) -> String {
-    if is_unreadable { "UNREADABLE".to_owned() } else { size(bytes) }
+/// A stored size in words. It is unknown, or too low, if a ledger cannot be read or is not on this node.
+pub fn stored_size(bytes: u64, is_unreadable: bool, partitions_elsewhere: usize) -> String {
+    match (bytes, partitions_elsewhere) {
+        _ if is_unreadable => "UNREADABLE".to_owned(),
+        (_, 0) => size(bytes),
+        (0, _) => "unknown".to_owned(),
+        _ => format!("at least {}", size(bytes)),
+    }
 }
 
 impl Writability {

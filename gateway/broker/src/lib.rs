@@ -29,6 +29,7 @@
 //! |---|---|
 //! | [`broker`] | the assembly of one node, and the start of its tasks |
 //! | [`files`] | topics of files, built on the produce and fetch paths |
+//! | [`spelling`] | names of files whose accents are composed in different ways |
 //! | [`schemas`] | schemas that travel with records, built on the same two paths |
 //! | [`shares`] | how members of share groups get and acknowledge records, at any gateway |
 //! | [`topics`] | creating, altering and deleting topics on the system ledger |
@@ -63,5 +64,6 @@ pub mod schemas;
 pub mod session;
 pub mod settings;
 pub mod shares;
+pub mod spelling;
 pub mod topics;
 pub mod txns;

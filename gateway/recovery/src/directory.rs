@@ -3,6 +3,7 @@
 use super::Failure;
 use super::request::Restore;
 use super::source::Source;
+use crate::Say;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ use waybill_setup::config::{
 };
 use waybill_setup::credentials::{NodeKeys, Request, Root};
 use waybill_setup::directory::service::Service;
-use waybill_setup::directory::{NodeDir, UNCONTESTED_NUMBERS, free_number, free_number_in, key_command};
+use waybill_setup::directory::{Listening, NodeDir, UNCONTESTED_NUMBERS, free_number, free_number_in, key_command};
 use waybill_storage::{files, text_file};
 use waybill_transport::{Port, Route, TcpListener};
 use waybill_types::NodeEntry;
@@ -38,7 +39,7 @@ enum Config {
 impl Directory {
     /// Writes the backup's configuration into the directory, adapted to the successor, unless the directory already has
     /// one.
-    pub fn configure(restore: &Restore, source: &Source) -> Result<Self, Failure> {
+    pub fn configure(restore: &Restore, source: &Source, say: Say<'_>) -> Result<Self, Failure> {
         let dir = restore.dir.path();
         let mut files = source.state.files.clone();
         files.remove("genesis");
@@ -71,12 +72,46 @@ impl Directory {
             ];
             wanted.extend(ports.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
             if let Some(port) = listening.kafka_port {
-                wanted.extend(listeners_with_port(&text, port));
+                let listeners = listeners_with_port(&text, port);
+                let earlier = setting_in(&text, "listeners").filter(|it| it.contains(','));
+                if let Some(earlier) = earlier.filter(|_| listeners.iter().all(|(_, value)| !value.contains(','))) {
+                    say(format!("With --kafka-port the successor has one listener, in place of {earlier}."));
+                }
+                wanted.extend(listeners);
             }
             let text = with_settings(&text, &wanted, is_added);
             files::replace(&file, text.as_bytes(), readers_of(&text)).map_err(failed(&file))?;
         }
         Self::of(file)
+    }
+
+    /// Refuses options that contradict the configuration. They are written only into a new one, so they would be
+    /// ignored.
+    pub fn check_listening(&self, listening: &Listening, say: Say<'_>) -> Result<(), Failure> {
+        let process = self.process();
+        let has_kafka_port = |port| match &self.config {
+            Config::Node(config) => config.listeners.iter().any(|listener| listener.bind.port == port),
+            Config::Connector(_) => true,
+        };
+        let peer = listening.peer_listener();
+        let peer_port = peer.as_ref().and_then(|peer| peer.rsplit(':').next()?.parse().ok());
+        // This is only a warning, because a firewall may translate the port.
+        if let Some(peer) = peer.as_ref().filter(|_| peer_port != Some(process.peer_listener.port)) {
+            say(format!(
+                "WARNING: peer.listener in {} stays {}. Unless the new address leads there, set it to {peer}.",
+                self.file.display(),
+                process.peer_listener
+            ));
+        }
+        let contradiction = if listening.kafka_port.is_some_and(|port| !has_kafka_port(port)) {
+            "--kafka-port is not the port of listeners"
+        } else if listening.http_port.is_some_and(|port| port != process.http.listener.port) {
+            "--http-port is not the port of http.listener"
+        } else {
+            return Ok(());
+        };
+        Err(format!("{contradiction} in {}, which is kept: change the setting or the option", self.file.display())
+            .into())
     }
 
     /// The directory of a node or a connector. `None` if it has no configuration.
@@ -166,6 +201,9 @@ impl Directory {
         let lost = &source.lost;
         let roster = source.agreement.roster();
         let id = match (NodeKeys::find_owner(dir)?, restore.id) {
+            (Some((_, id)), Some(asked)) if asked != id => {
+                return Err(format!("an earlier run has made the keys of node {id}: leave out --id to go on").into());
+            }
             (Some((_, id)), _) => id,
             (None, Some(id)) if roster.owner(id).is_some() => {
                 return Err(format!("the network has or had a node {id}: choose another --id, or none").into());
@@ -237,13 +275,15 @@ impl Directory {
     }
 }
 
-/// Returns the listener settings for a new Kafka port. A node whose first listener uses SASL_SSL keeps its listeners,
+/// Returns the listener settings for a new Kafka port. A node whose first listener is secured keeps its listeners,
 /// and only that listener's port changes. Any other node gets a plaintext listener on loopback.
 fn listeners_with_port(backed_up: &str, port: u16) -> Vec<(String, String)> {
     let values = ["listeners", "advertised.listeners"].map(|setting| Some((setting, setting_in(backed_up, setting)?)));
     let moved = values.iter().flatten().filter_map(|(setting, value)| {
         let (first, rest) = value.split_at(value.find(',').unwrap_or(value.len()));
-        let (place, _) = first.rsplit_once(':').filter(|_| first.trim().starts_with("SASL_SSL:"))?;
+        let (place, _) = first
+            .rsplit_once(':')
+            .filter(|_| ["SSL:", "SASL_"].iter().any(|secured| first.trim().starts_with(secured)))?;
         Some(((*setting).to_owned(), format!("{place}:{port}{rest}")))
     });
     let moved: Vec<_> = moved.collect();

@@ -126,6 +126,7 @@ impl Report<'_> {
         }
         lines.into_iter().for_each(say);
         source.lacks().into_iter().filter(|_| !source.has_own_disk).for_each(say);
+        source.skipped().into_iter().for_each(say);
         if source.kept.is_empty() {
             let since = if source.has_own_disk { SINCE_THE_COPY.to_owned() } else { format!("after {time}") };
             say(format!(

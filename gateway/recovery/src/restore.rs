@@ -55,7 +55,8 @@ impl Restore {
     /// Restores, and says what was lost.
     pub async fn run(&self, backup_files: BackupFiles, say: Say<'_>) -> Result<(), Failure> {
         let source = self.open(backup_files, say).await?;
-        let directory = Directory::configure(self, &source)?;
+        let directory = Directory::configure(self, &source, say)?;
+        directory.check_listening(&self.listening, say)?;
         let state = directory.claim(&source)?;
         // The batches are read here and again when they are imported. Damage must show before the root signs anything,
         // and the ledgers that say which batches are still wanted are complete only afterwards.
@@ -74,7 +75,9 @@ impl Restore {
         let scratch = tempfile::tempdir()?;
         let seed = source.seed(scratch.path(), |_| true).await?;
         source.later_nodes(&Root::load(&self.root)?, None).check_gap(self.gap, seed.rules, say)?;
-        let ledgers = source.index.ledgers.values().filter(|kept| kept.chain.is_some()).count();
+        let is_whole = |ledger: &LedgerId| !seed.shortened.contains(ledger);
+        let ledgers =
+            source.index.ledgers.iter().filter(|(ledger, kept)| kept.chain.is_some() && is_whole(ledger)).count();
         say(format!(
             "It can be read with this root: {}, and {} that {} to what was certified.",
             count(batches, "batch"),
@@ -106,7 +109,7 @@ impl Restore {
             "A restore would lose what only the node knows after {}. Nothing was changed.",
             utc(source.index.time_ms)
         ));
-        source.lacks().into_iter().for_each(say);
+        source.lacks().into_iter().chain(source.skipped()).for_each(say);
         let kept = source.index.ledgers.values().chain(source.index.received.values());
         match kept.flat_map(|kept| &kept.batches).map(|batches| batches.lacking).sum::<u64>() {
             0 if source.is_incomplete() => Err("the backup can be restored, but is incomplete".into()),

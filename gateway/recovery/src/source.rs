@@ -5,6 +5,7 @@ mod evidence;
 
 use super::later_nodes::LaterNodes;
 use super::rejoin::client::SystemCopy;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -51,6 +52,8 @@ pub(super) struct Pieces {
     /// The time at which the backup was taken, in milliseconds since 1970.
     time_ms: u64,
     skips_damaged: bool,
+    /// What was wrong with each piece that was skipped.
+    skipped: Mutex<BTreeSet<String>>,
     /// What the run that wrote the backup could not copy. `None` if release 0.4 or an earlier one wrote it.
     lacking: Option<Vec<Lacking>>,
     /// The addresses of the predecessors' backups that stay because this one lacks something.
@@ -112,7 +115,16 @@ impl Source {
         let successors = backup_files.successors(skips_damaged).await?;
         let predecessors = backup_files.predecessors_besides(index.node).await?;
         let time_ms = index.time_ms;
-        let pieces = Some(Pieces { backup_files, successors, opener, time_ms, skips_damaged, lacking, predecessors });
+        let pieces = Some(Pieces {
+            backup_files,
+            successors,
+            opener,
+            time_ms,
+            skips_damaged,
+            skipped: Mutex::default(),
+            lacking,
+            predecessors,
+        });
         Ok(Source { index, state, agreement, lost, kept: BTreeSet::new(), has_own_disk: false, pieces })
     }
 
@@ -121,12 +133,21 @@ impl Source {
         let pieces = self.pieces.as_ref().ok_or("there is no backup")?;
         match pieces.backup_files.piece(piece).await? {
             Ok(bytes) => Ok(Some(pieces.opener.open(bytes).ok_or("a piece of the backup cannot be decrypted")?)),
-            Err(_) if pieces.skips_damaged => Ok(None),
+            Err(damage) if pieces.skips_damaged => {
+                pieces.skipped.lock().insert(damage.to_string());
+                Ok(None)
+            }
             Err(damage) => Err(format!(
                 "{damage}: continue with another copy of this backup, or add --skip-damaged to give up what it contained"
             )
             .into()),
         }
+    }
+
+    /// Returns a line for each damaged piece that has been skipped so far.
+    pub fn skipped(&self) -> Vec<String> {
+        let skipped = self.pieces.iter().flat_map(|pieces| pieces.skipped.lock().clone());
+        skipped.map(|damage| format!("SKIPPED, and what it contained is lost: {damage}.")).collect()
     }
 
     /// Reads and decrypts every batch and countersignature. Returns how many batches there are.

@@ -26,8 +26,8 @@ enum AccessCommand {
         /// Grant write access instead of read access.
         #[arg(long)]
         write: bool,
-        /// When access expires: 2027-01-31T12:00Z. A date means 00:00 UTC, so it leaves that day out.
-        #[arg(long, value_name = "TIME")]
+        /// When access expires: 2027-01-31T12:00Z, or 30d from now. A date means 00:00 UTC, so it leaves that day out.
+        #[arg(long, value_name = "TIME", value_parser = dates::expiry)]
         until: Option<String>,
     },
     /// End a partner's access. For a prefix, narrower grants end too. The partner keeps what it has received.
@@ -82,8 +82,8 @@ enum AccessCommand {
         /// Approve a request for write access instead of read access.
         #[arg(long)]
         write: bool,
-        /// When access expires: 2027-01-31T12:00Z. A date means 00:00 UTC, so it leaves that day out.
-        #[arg(long, value_name = "TIME")]
+        /// When access expires: 2027-01-31T12:00Z, or 30d from now. A date means 00:00 UTC, so it leaves that day out.
+        #[arg(long, value_name = "TIME", value_parser = dates::expiry)]
         until: Option<String>,
     },
     /// Decline a partner's request.

@@ -5,8 +5,9 @@
 //! operator has named.
 
 use super::client::{Preferred, Target, ask, fetch_report, send, show_report};
+use super::confirm::Repeated;
 use super::error::AskError;
-use super::network::rules_in_force;
+use super::network::{check_same_network, rules_in_force};
 use super::node::organisation;
 use super::output::complain;
 use super::{CliError, NodeArguments, Output, runtime};
@@ -81,7 +82,7 @@ pub(super) struct RemoveArguments {
     #[arg(value_name = "NODE")]
     number: Option<u32>,
     /// Remove the node even if it has the only copy of some batches.
-    #[arg(long, requires = "number")]
+    #[arg(long, requires = "number", conflicts_with = "check")]
     force: bool,
     /// Only say which batches between you and the organisation have not been pulled, and remove nothing.
     #[arg(long, conflicts_with = "number")]
@@ -182,7 +183,8 @@ pub(super) fn remove(
     }
     if check {
         let request = ListUnpulled { organisation: org.clone(), format: out.format() };
-        return context.runtime.block_on(show_report(&context.address, &request, out));
+        context.runtime.block_on(show_report(&context.address, &request, out))?;
+        return Repeated::typed(out).without_flag("--check").say(&format!("To remove {org}, run"), out);
     }
     context.warn_of_unpulled(&part, out);
     context.propose(&signing, context.change_to(part)?, force, out)
@@ -191,8 +193,17 @@ pub(super) fn remove(
 /// Gives this node another address, or its first.
 pub(super) fn address(AddressArguments { address, signing }: AddressArguments, out: &Output) -> Result<(), CliError> {
     let context = NetworkChangeContext::open(&signing)?;
+    if let Some(answering) = context.answering.filter(|answering| *answering != context.node) {
+        return Err(CliError::Usage(format!(
+            "{} is node {answering}, but the directory is that of node {}: name the right one with --dir",
+            context.address, context.node
+        )));
+    }
     let mut part = context.part(&context.org)?;
     for node in part.nodes.iter_mut().filter(|node| node.id == context.node) {
+        if let Some(apart) = node.connector_address.as_ref().filter(|it| **it != node.peer_address) {
+            say!(out, "Partners will pull payloads at the new address too, and no longer at {apart}.");
+        }
         node.peer_address.clone_from(&address);
         node.connector_address = node.connector_address.as_ref().map(|_| address.clone());
     }
@@ -227,6 +238,8 @@ pub(super) struct NetworkChangeContext {
     pub address: Target,
     pub org: OrgId,
     node: NodeId,
+    /// The node at `address`, if it has said who it is. With `--node`, that can be another of the organisation's nodes.
+    answering: Option<NodeId>,
     pub agreement: Agreement,
     pub runtime: Runtime,
 }
@@ -250,13 +263,21 @@ impl NetworkChangeContext {
                 (entry.org, entry.id)
             }
         };
+        let answering = runtime.block_on(check_same_network(&address, &agreement.genesis))?;
+        if let Some(other) = answering.as_ref().filter(|entry| entry.org != org) {
+            return Err(CliError::Usage(format!(
+                "{address} is a node of {}, but the directory is one of {org}: name the right one with --dir",
+                other.org
+            )));
+        }
+        let answering = answering.map(|entry| entry.id);
         let changes = runtime.block_on(send(&address, &ListChanges))?;
         let changes =
             parse_changes(&changes).map_err(|error| AskError::InvalidResponse(address.to_string(), error.into()))?;
         agreement
             .catch_up(&changes)
             .map_err(|error| CliError::Usage(format!("{address} runs another network: {error}")))?;
-        Ok(NetworkChangeContext { config, address, org, node, agreement, runtime })
+        Ok(NetworkChangeContext { config, address, org, node, answering, agreement, runtime })
     }
 
     pub fn roster(&self) -> &Roster {

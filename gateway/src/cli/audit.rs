@@ -12,22 +12,22 @@ use waybill_admin::operations::audit::{ListDeliveries, ListEvidence};
 #[derive(Clone, Debug, clap::Args)]
 struct NarrowedArguments {
     /// From this offset on.
-    #[arg(long, value_name = "OFFSET", requires = "topic", conflicts_with = "evidence")]
+    #[arg(long, value_name = "OFFSET", requires = "topic", conflicts_with_all = ["evidence", "permissions"])]
     from: Option<u64>,
     /// Up to this offset.
-    #[arg(long, value_name = "OFFSET", requires = "topic", conflicts_with = "evidence")]
+    #[arg(long, value_name = "OFFSET", requires = "topic", conflicts_with_all = ["evidence", "permissions"])]
     to: Option<u64>,
-    /// Sent at this time or later: 2023-11-14, or 2023-11-14T22:13:20Z.
-    #[arg(long, value_name = "TIME", conflicts_with = "evidence")]
+    /// Sent at this time or later: 2023-11-14, 2023-11-14T22:13:20Z, or 30d for so long ago.
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["evidence", "permissions"], value_parser = dates::since)]
     since: Option<String>,
     /// Sent at this time or earlier. A date means 00:00 UTC, so it leaves that day out.
-    #[arg(long, value_name = "TIME", conflicts_with = "evidence")]
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["evidence", "permissions"], value_parser = dates::past)]
     until: Option<String>,
     /// Only batches that this organisation sent, received or was refused.
-    #[arg(long, value_name = "ORG", conflicts_with = "evidence")]
+    #[arg(long, value_name = "ORG", conflicts_with_all = ["evidence", "permissions"])]
     organisation: Option<String>,
     /// Only batches that this consumer group has committed past. Ask a node of the group's own organisation.
-    #[arg(long, conflicts_with = "evidence")]
+    #[arg(long, conflicts_with_all = ["evidence", "permissions"])]
     group: Option<String>,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Arguments {
     #[arg(long, conflicts_with = "evidence")]
     permissions: bool,
     /// Only the permissions at this time: 2023-11-14, or 2023-11-14T22:13:20Z.
-    #[arg(long, value_name = "TIME", requires = "permissions")]
+    #[arg(long, value_name = "TIME", requires = "permissions", conflicts_with_all = ["evidence", "partition", "from", "to", "since", "until", "organisation", "group"], value_parser = dates::past)]
     at: Option<String>,
     /// One partition only.
     #[arg(long, requires = "topic", conflicts_with = "permissions")]
@@ -56,8 +56,8 @@ pub(super) struct Arguments {
 
 /// Prints the audit of topics, or the replicas proved to have signed conflicting messages.
 pub(super) fn run(arguments: &Arguments, out: &Output) -> Result<(), CliError> {
-    let address = arguments.node.address(Preferred::Witness)?;
-    dates::remark_on_until(arguments.narrowed.until.as_deref().filter(|_| !arguments.permissions));
+    let address = arguments.node.address(Preferred::Witness)?.telling(out);
+    dates::remark_on_until(arguments.narrowed.until.as_deref());
     let format = out.format();
     let topic = arguments.topic.clone();
     let partition = arguments.partition;

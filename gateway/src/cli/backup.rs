@@ -66,7 +66,11 @@ pub(super) fn run(arguments: &Arguments, out: &Output) -> Result<(), CliError> {
         if arguments.if_due {
             let due = known.as_ref().and_then(|known| known.due.as_ref());
             out.fields(json!({ "due": due }));
-            let Some(reason) = due else { return Ok(()) };
+            let Some(reason) = due else {
+                // A timer runs this every two minutes, so it stays silent unless more was asked.
+                out.warn_of_unused(&["--verify", "--anew"], "no backup is due");
+                return Ok(());
+            };
             say!(out, "A backup is due: {reason}.");
         }
         let copied = async { copy(arguments, &node, &backup_files?, known.as_ref(), out).await }.await;

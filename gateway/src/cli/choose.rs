@@ -5,6 +5,7 @@
 
 use super::approve::{NetworkChangeContext, Signing};
 use super::client::{ask, send};
+use super::confirm::{AsShown, Plan, Repeated, TO_GO_ON};
 use super::{CliError, Output};
 use serde_json::json;
 use waybill_admin::operations::network::SubmitChanges;
@@ -22,10 +23,12 @@ pub(super) struct Arguments {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
+    as_shown: AsShown,
+    #[command(flatten)]
     signing: Signing,
 }
 
-pub(super) fn run(Arguments { number, yes, signing }: &Arguments, out: &Output) -> Result<(), CliError> {
+pub(super) fn run(Arguments { number, yes, as_shown, signing }: &Arguments, out: &Output) -> Result<(), CliError> {
     let context = NetworkChangeContext::open(signing)?;
     let org = &context.org;
     let mut agreement = context.agreement.clone();
@@ -54,9 +57,11 @@ pub(super) fn run(Arguments { number, yes, signing }: &Arguments, out: &Output) 
          Partners that have followed it keep its blocks as a branch. Those that have signed in them run `waybill recover --yes`.",
         ours.name()
     );
+    let plan = Plan::of(&format!("{} {dismissed:?}", ours.name()));
     if !yes {
-        return out.say(format_args!("Nothing was changed. To go on, run this again with --yes."));
+        return Repeated::typed(out).with_yes().as_shown(&plan).say(TO_GO_ON, out);
     }
+    as_shown.check(&plan, out)?;
     let root = context.root(signing)?;
     if !agreement.roster().has_root(org, root.part().org.root_key) {
         return Err(CliError::Usage(format!("this is not the current root of {org}: check --root")));

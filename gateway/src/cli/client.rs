@@ -4,6 +4,7 @@
 use super::error::AskError;
 use super::output::{warn_of_missing_evidence, word};
 use super::remote::Remote;
+use super::topic_names::TopicNames;
 use super::{CliError, NodeArguments, Output};
 use crate::dev::{Endpoint, Endpoints};
 use bytes::Bytes;
@@ -46,16 +47,31 @@ pub(super) enum Preferred {
 
 /// The destination of a command's requests. It displays as an address.
 pub(super) enum Target {
-    /// A node's HTTP port, and its token if it has one.
-    Port(String, Option<String>),
+    /// A node's HTTP port, its token if it has one, and the topics that its responses have named.
+    Port(String, Option<String>, TopicNames),
     /// A Kafka listener, after a login.
     User(Remote),
+}
+
+impl Target {
+    /// The HTTP port at an address.
+    pub fn port(address: String, token: Option<String>) -> Self {
+        Target::Port(address, token, TopicNames::default())
+    }
+
+    /// Lets the command's output know which topics the node says that its requests are about.
+    pub fn telling(self, out: &Output) -> Self {
+        match self {
+            Target::Port(address, token, _) => Target::Port(address, token, out.topics().clone()),
+            Target::User(remote) => Target::User(remote.telling(out)),
+        }
+    }
 }
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Target::Port(address, _) => f.write_str(address),
+            Target::Port(address, ..) => f.write_str(address),
             Target::User(remote) => f.write_str(&remote.server()),
         }
     }
@@ -74,10 +90,10 @@ impl NodeArguments {
         }
         match (&self.node, self.found_dir()?) {
             (_, Some(dir)) if self.node.is_none() || dir.is_finished() => return self.port_of(&dir),
-            (Some(node), _) => return Ok(Target::Port(node.clone(), None)),
+            (Some(node), _) => return Ok(Target::port(node.clone(), None)),
             _ => {}
         }
-        let endpoints = Endpoints::load(&self.data_dir).map_err(|error| {
+        let endpoints = Endpoints::load(self.dev_dir()).map_err(|error| {
             CliError::Usage(format!(
                 "no running network found: name a node with --dir or --node, or start `waybill dev` ({error})"
             ))
@@ -86,20 +102,38 @@ impl NodeArguments {
         let all = endpoints.organisations;
         let chosen = all.iter().find(fits).or(all.first());
         chosen
-            .map(|endpoint| Target::Port(endpoint.http.to_string(), None))
+            .map(|endpoint| Target::port(endpoint.http.to_string(), None))
             .ok_or_else(|| CliError::usage("no organisation is running"))
     }
 
     /// Whether an HTTP port is named, by its address or by the directory of `waybill dev`.
     pub(super) fn names_port(&self) -> bool {
-        self.node.is_some() || self.data_dir != Path::new(DEV_DATA_DIR)
+        self.node.is_some() || self.data_dir.is_some()
+    }
+
+    /// The data directory of `waybill dev`.
+    pub(super) fn dev_dir(&self) -> &Path {
+        self.data_dir.as_deref().unwrap_or(Path::new(DEV_DATA_DIR))
+    }
+
+    /// Refuses options that name two different nodes, since one of them would be ignored.
+    fn check_one_node(&self) -> Result<(), CliError> {
+        if self.dir.is_some() && self.data_dir.is_some() {
+            return Err(CliError::usage(
+                "--dir names a real node, and --data-dir those of `waybill dev`: give only one",
+            ));
+        }
+        Ok(())
     }
 
     /// Returns the node's configuration and its HTTP port, for commands that need the node's files.
     pub(super) fn configured(&self) -> Result<(NodeConfig, Target), CliError> {
         // With these arguments, other commands would talk to `waybill dev`, so this command must not silently act on a
         // real node.
-        if self.dir.is_none() && self.node.is_none() && Endpoints::load(&self.data_dir).is_ok() {
+        self.check_one_node()?;
+        if self.data_dir.is_some()
+            || self.dir.is_none() && self.node.is_none() && Endpoints::load(self.dev_dir()).is_ok()
+        {
             return Err(CliError::usage(
                 "the network of `waybill dev` cannot be changed: name the directory of a real node with --dir",
             ));
@@ -120,13 +154,14 @@ impl NodeArguments {
     fn port_of(&self, dir: &NodeDir) -> Result<Target, CliError> {
         let file = dir.connector_config().map_or_else(|| dir.check_finished().map(|()| dir.config()), Ok)?;
         let (address, token) = HttpPort::find(&file)?;
-        Ok(Target::Port(self.node.clone().unwrap_or_else(|| address.to_string()), token))
+        Ok(Target::port(self.node.clone().unwrap_or_else(|| address.to_string()), token))
     }
 
     /// Returns the directory of the node that the command talks to. Returns `None` if the command uses a login, names
     /// the node only by its address, or talks to `waybill dev`.
     pub(super) fn found_dir(&self) -> Result<Option<NodeDir>, CliError> {
-        if self.login.is_given() || self.dir.is_none() && (self.names_port() || Endpoints::load(&self.data_dir).is_ok())
+        self.check_one_node()?;
+        if self.login.is_given() || self.dir.is_none() && (self.names_port() || Endpoints::load(self.dev_dir()).is_ok())
         {
             Ok(None)
         } else {
@@ -245,9 +280,10 @@ impl Stream {
 
 async fn open_encoded(target: &Target, request: Encoded) -> Result<Stream, CliError> {
     let (status, body) = match target {
-        Target::Port(address, token) => {
+        Target::Port(address, token, topics) => {
             let response = ask_port(address, token.as_deref(), request).await?;
             warn_of_missing_evidence(response.headers());
+            topics.note(response.headers());
             (response.status(), Source::Port(response.into_body()))
         }
         Target::User(login) => {

@@ -1,7 +1,31 @@
-//! Warns when a period ends with a bare date, which means 00:00 UTC and therefore leaves that day out.
+//! Parses the options that take a time, and warns when a period ends with a bare date, which means 00:00 UTC and
+//! therefore leaves that day out.
 
 use super::output::remark;
+use waybill_admin::typed::{self, Counted, Zone};
+use waybill_consensus::wall_ms;
+use waybill_kafka::api::direct::{InvalidPosition, Position};
 use waybill_types::calendar::parse_utc;
+
+/// Parses the start of a period in the past, where `30d` means 30 days ago.
+pub(super) fn since(text: &str) -> Result<String, String> {
+    typed::time(text, Counted::Back, Zone::OfMachine, wall_ms())
+}
+
+/// Parses another time in the past, where a length of time needs the word `ago`.
+pub(super) fn past(text: &str) -> Result<String, String> {
+    typed::time(text, Counted::OnlyWithAgo, Zone::OfMachine, wall_ms())
+}
+
+/// Parses an expiry, where `30d` means in 30 days.
+pub(super) fn expiry(text: &str) -> Result<String, String> {
+    typed::time(text, Counted::Ahead, Zone::OfMachine, wall_ms())
+}
+
+/// Parses a position in a partition.
+pub(super) fn position(text: &str) -> Result<Position, String> {
+    typed::position(text, Zone::OfMachine, wall_ms())?.parse().map_err(|error: InvalidPosition| error.to_string())
+}
 
 /// Prints a remark if `--until` is a date without a time.
 pub(super) fn remark_on_until(until: Option<&str>) {

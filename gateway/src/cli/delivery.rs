@@ -45,7 +45,7 @@ pub(super) fn run(command: DeliverySubcommand, out: &Output) -> Result<(), CliEr
     let (node, command) = match command {
         DeliverySubcommand::Status(Target { topic, node }) => {
             return runtime()?.block_on(show_report(
-                &node.address(Preferred::Trader)?,
+                &node.address(Preferred::Trader)?.telling(out),
                 &ShowDelivery { topic, format: out.format() },
                 out,
             ));
@@ -60,5 +60,8 @@ pub(super) fn run(command: DeliverySubcommand, out: &Output) -> Result<(), CliEr
         DeliverySubcommand::Skip(Target { topic, node }) => (node, DeliveryCommand::Skip { topic }),
         DeliverySubcommand::Wait(Target { topic, node }) => (node, DeliveryCommand::Wait { topic }),
     };
-    out.say(format_args!("{}", runtime()?.block_on(send(&node.address(Preferred::Trader)?, &command))?.trim_end()))
+    out.say(format_args!(
+        "{}",
+        runtime()?.block_on(send(&node.address(Preferred::Trader)?.telling(out), &command))?.trim_end()
+    ))
 }

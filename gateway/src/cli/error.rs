@@ -31,6 +31,9 @@ pub(super) enum CliError {
     /// What the operator has asked for cannot be done. The text says what to change.
     #[error("{0}")]
     Usage(String),
+    /// A destructive command has only shown what it would do. The message ends with the command that does that.
+    #[error("{}:\n{command}", plain(reason))]
+    Unconfirmed { reason: String, command: String },
     /// A file or a directory cannot be used, or has the wrong content.
     #[error("{}: {problem}", .path.display())]
     File { path: PathBuf, problem: Cause },
@@ -144,6 +147,11 @@ impl CliError {
         CliError::File { path: path.to_owned(), problem: problem.into() }
     }
 
+    /// Makes an error safe to print if its text may contain names that a partner has chosen.
+    pub fn escaped(self) -> Self {
+        if matches!(self, CliError::Unconfirmed { .. }) { self } else { CliError::Escaped(Box::new(self)) }
+    }
+
     /// Whether a node has answered with this status.
     pub fn has_status(&self, status: StatusCode) -> bool {
         matches!(self, CliError::Node(AskError::Refused(answered, _)) if *answered == status)
@@ -153,7 +161,7 @@ impl CliError {
     pub fn kind(&self) -> &'static str {
         use CliError::*;
         match self {
-            Arguments(_) | Usage(_) => "usage",
+            Arguments(_) | Usage(_) | Unconfirmed { .. } => "usage",
             Config(_) | Misconfigured(_) => "configuration",
             Node(AskError::Refused(StatusCode::SERVICE_UNAVAILABLE, _))
             | Node(AskError::Unreachable(..) | AskError::Interrupted(..) | AskError::EndedEarly(_))

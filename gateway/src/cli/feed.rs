@@ -6,6 +6,7 @@ use super::{CliError, NodeArguments, Output, runtime};
 use clap::ArgGroup;
 use waybill_admin::feeds::Feed;
 use waybill_admin::operations::feeds::{FeedCommand, ListFeeds};
+use waybill_admin::typed;
 use waybill_node::feeds::{Expectation, SENDER_HEADER};
 use waybill_types::columns::{Column, Columns};
 
@@ -27,7 +28,7 @@ pub(super) struct Arguments {
     /// Count batches from this time on, instead of from midnight. A time after --by is one of the day before.
     #[arg(long, value_name = "HH:MM", requires = "by")]
     from: Option<String>,
-    /// The working days, if not Monday to Friday: sun,mon,tue.
+    /// The working days, if not Monday to Friday: sun,mon,tue or Sun-Thu.
     #[arg(long, value_name = "DAY,DAY", value_delimiter = ',', requires = "by")]
     days: Vec<String>,
     /// Dates on which nothing is due: 2027-12-24,2027-12-31.
@@ -46,12 +47,13 @@ pub(super) struct Arguments {
 
 pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     let Arguments { topic, every, by, zone, from, days, holidays, expect_nothing, sender_header, node } = arguments;
-    let address = node.address(Preferred::Trader)?;
+    let address = node.address(Preferred::Trader)?.telling(out);
     let runtime = runtime()?;
     let Some(topic) = topic else {
         let all: Vec<Feed> = runtime.block_on(ask(&address, &ListFeeds))?;
         return out.show(&all, || as_text(&all));
     };
+    let days = days.iter().flat_map(|day| typed::days(day)).collect();
     let expects = Some(Expectation { every, by, from, zone, days, holidays });
     let expects = expects.filter(|it| expect_nothing || *it != Expectation::default());
     let told = runtime.block_on(send(&address, &FeedCommand { topic, expects, sender_header }))?;

@@ -1,11 +1,11 @@
 //! `waybill fork` exports the proof of a fork from a node, and verifies such a proof offline.
 
 use super::client::{Preferred, download};
-use super::output::path;
+use super::output;
 use super::{CliError, DirArgument, NodeArguments, Output, runtime};
 use serde_json::json;
-use std::fs::{self, File};
-use std::io::BufReader;
+use std::fs::File;
+use std::io::{BufReader, Write};
 use std::path::PathBuf;
 use waybill_admin::operations::receipts::OfFork;
 use waybill_ledger::genesis::Genesis;
@@ -43,20 +43,16 @@ pub(super) enum ForkCommand {
 pub(super) fn run(command: &ForkCommand, out: &Output) -> Result<(), CliError> {
     match command {
         ForkCommand::Export { topic, partition, output, node } => {
-            let address = node.address(Preferred::Trader)?;
+            let address = node.address(Preferred::Trader)?.telling(out);
             let request = OfFork { topic: topic.clone(), partition: *partition };
             let mut proof = Vec::new();
             runtime()?.block_on(download(&address, &request, |bytes| {
                 proof.extend_from_slice(bytes);
                 Ok(())
             }))?;
-            fs::write(output, &proof).map_err(|error| CliError::file(output, error))?;
-            out.fields(json!({ "file": path(output), "bytes": proof.len() }));
-            out.say(format_args!(
-                "proof of the fork of {topic}-{partition}: {} bytes in {}",
-                proof.len(),
-                output.display()
-            ))
+            let created = output::create(output, output::FOR_ALL);
+            created.and_then(|mut file| file.write_all(&proof)).map_err(|error| CliError::file(output, error))?;
+            super::receipt::saved(&format!("proof of the fork of {topic}-{partition}"), proof.len() as u64, output, out)
         }
         ForkCommand::Verify { file, genesis, dir } => {
             let input = File::open(file).map_err(|error| CliError::file(file, error))?;

@@ -43,7 +43,7 @@ struct Target {
 }
 
 pub(super) fn run(HoldArguments { command, node }: HoldArguments, out: &Output) -> Result<(), CliError> {
-    let address = node.address(Preferred::Trader)?;
+    let address = node.address(Preferred::Trader)?.telling(out);
     let runtime = runtime()?;
     let command = match command {
         None => {

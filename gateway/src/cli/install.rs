@@ -94,9 +94,14 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     if dir.has_pending_password() {
         complain("warning: the new password works only once most of your nodes run. Until then, an earlier one does");
     }
-    // Ignore a configuration that does not load here: the service may have environment variables that this command
-    // lacks.
-    secure::report(&dir.load().map(|config| config.weaknesses()).unwrap_or_default(), out);
+    match dir.load() {
+        Ok(config) => secure::report(&config.weaknesses(), out),
+        // The service may have environment variables that this command lacks, so this is no failure.
+        Err(error) => {
+            out.fields(json!({ "unsafe": null }));
+            complain(&format!("warning: it is not known whether the settings are safe: {error}"));
+        }
+    }
     Ok(())
 }
 
@@ -203,6 +208,9 @@ impl Arguments {
     ) -> Result<(), SetupError> {
         out.fields(json!({ "backup": destination }));
         let Some(destination) = destination else {
+            if !self.no_backup {
+                out.fields(json!({ "backup": service.backup_destination()? }));
+            }
             return if self.no_backup { service.end_backups() } else { service.update_backup_units() };
         };
         let earlier = service.backup_destination()?.filter(|earlier| earlier != destination);

@@ -24,15 +24,16 @@ pub(super) struct Arguments {
     /// Invite it into the core, which sequences the network's ledgers and approves who joins. It then needs an address.
     #[arg(long)]
     core: bool,
-    /// Let the code expire sooner than in a week: 2027-01-31T12:00Z. A date means 00:00 UTC, so it leaves that day out.
-    #[arg(long, value_name = "TIME")]
+    /// Let the code expire sooner than in a week: 2027-01-31T12:00Z, or 2d from now. A date means 00:00 UTC, so it
+    /// leaves that day out.
+    #[arg(long, value_name = "TIME", value_parser = super::dates::expiry)]
     until: Option<String>,
     /// With your own name: the new node replaces this one, which is dismissed at the join if it is down, and otherwise
     /// once the new node has caught up.
     #[arg(long, value_name = "NODE", conflicts_with = "core")]
     replace: Option<u32>,
     /// Replace a node that is down even if it has the only copy of some batches, or sequences partitions alone.
-    #[arg(long, requires = "replace")]
+    #[arg(long, requires = "replace", conflicts_with_all = ["core", "withdraw"])]
     force: bool,
     /// Withdraw the invitation, unless the organisation has joined. With your own name, this also ends a replacement.
     #[arg(long, conflicts_with_all = ["core", "until", "replace"])]

@@ -67,9 +67,14 @@ fn list(found: &Found, out: &Output) -> Result<(), CliError> {
         let is_encrypted = key_file::is_encrypted(path).map_err(failed(path))?;
         say!(out, "{:9}  {}", if is_encrypted { "encrypted" } else { "plain" }, path.display());
         out.push("keys", json!({ "file": output::path(path), "encrypted": is_encrypted }));
-        outcome = outcome.and_then(|()| key_file::read(path).map(drop).map_err(failed(path)));
+        outcome = outcome.and_then(|()| check_opens(path));
     }
     outcome
+}
+
+fn check_opens(path: &Path) -> Result<(), CliError> {
+    let key = key_file::read(path).map_err(failed(path))?;
+    if key.is_empty() { Err(CliError::file(path, "it is empty: put the key back from its backup")) } else { Ok(()) }
 }
 
 fn encrypt(found: &Found, line: Option<&str>, out: &Output) -> Result<(), CliError> {
@@ -162,7 +167,7 @@ impl Place {
             [] => {
                 let files = if is_dir { key_file::keys_in(&path).map_err(failed(&path))? } else { vec![path.clone()] };
                 let timeout_ms = env::var("WAYBILL_KEY_TIMEOUT_MS").ok().and_then(|text| text.trim().parse().ok());
-                KeyFiles { files, timeout_ms: timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT) }
+                KeyFiles { files, timeout_ms: timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT), absent_root: None }
             }
             [config] => KeyFiles::named_in(config)?,
             _ => {
@@ -172,6 +177,9 @@ impl Place {
                 )));
             }
         };
+        if let Some(root) = &keys.absent_root {
+            output::remark(&format!("The root is left out, since it is not at {}.", root.display()));
+        }
         if keys.files.is_empty() {
             return Err(CliError::Usage(format!("{} has no keys", path.display())));
         }

@@ -27,9 +27,8 @@ pub(super) fn run(Arguments { member, measure, amount, node }: Arguments, out: &
         return out.document(listed.trim_end());
     };
     let limit = (amount != "default").then(|| parse_size(&amount)).transpose();
-    let limit = limit.map_err(|_| {
-        CliError::Usage(format!("{amount:?} is not a whole number, a size such as 500GB, or `default`"))
-    })?;
+    let limit =
+        limit.map_err(|advice| CliError::Usage(format!("{amount:?} is not an amount or `default`: {advice}")))?;
     let told = runtime.block_on(send(&address, &Limiting { member, measure, limit }))?;
     out.say(format_args!("{}", told.trim_end()))
 }

@@ -10,11 +10,10 @@
 
 #![deny(clippy::print_stdout)]
 
-/// Calls [`Output::say`] with a format string and ignores any error, for commands whose work must go on even if their
-/// output cannot be written.
+/// Calls [`Output::say_and_go_on`] with a format string.
 macro_rules! say {
     ($out:expr, $($words:tt)*) => {{
-        let _ = $out.say(format_args!($($words)*));
+        $out.say_and_go_on(format_args!($($words)*));
     }};
 }
 
@@ -73,6 +72,7 @@ mod status;
 mod table;
 mod take_over;
 mod topic;
+mod topic_names;
 mod words;
 
 pub use client::request;
@@ -90,18 +90,20 @@ use waybill_tasks::Runtime;
 pub fn run(words: impl IntoIterator<Item = impl Into<OsString>>) -> ExitCode {
     let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
     let asks_for_json = words::ask_for_json(&words);
-    match parse(words) {
+    match parse(words.clone()) {
         Ok(Cli { json, command }) => {
-            let out = Output::new(json);
+            let out = Output::new(json, words);
             let done = command.execute(&out);
             out.finish(done)
         }
-        Err(error) if asks_for_json && error.use_stderr() => Output::new(true).finish(Err(CliError::Arguments(error))),
-        // clap also returns the help text and the version as errors.
-        Err(error) => {
-            let _ = error.print();
-            ExitCode::from(error.exit_code() as u8)
+        Err(error) if asks_for_json && error.use_stderr() => {
+            Output::new(true, words).finish(Err(CliError::Arguments(error)))
         }
+        // clap also returns the help text and the version as errors.
+        Err(error) => match error.print() {
+            Err(failure) if !error.use_stderr() => Output::new(false, words).finish(Err(unwritten(failure))),
+            _ => ExitCode::from(error.exit_code() as u8),
+        },
     }
 }
 

@@ -6,6 +6,7 @@ mod command;
 pub(super) use command::{NetworkCommand, run};
 
 use super::client::{Preferred, Target, ask, fetch_report, send, show_report};
+use super::confirm::Repeated;
 use super::error::AskError;
 use super::node::organisation;
 use super::{CliError, NodeArguments, Output, output};
@@ -15,9 +16,11 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use waybill_admin::dispatch::Format;
+use waybill_admin::operations::invitations::{Inviter, ShowInviter};
 use waybill_admin::operations::network::hiding::{Hiding, ShowHiding};
 use waybill_admin::operations::network::rules::{LeaveOut, RulesInForce, ShowRules};
 use waybill_admin::operations::network::{ListChanges, SubmitChanges};
+use waybill_admin::wire::Hex;
 use waybill_consensus::wall_ms;
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError, load_part, parse_changes};
 use waybill_setup::credentials::Root;
@@ -114,7 +117,10 @@ fn propose(
         )));
     }
     let change = change(&agreement)?;
-    agreement.propose(change).map_err(about(genesis))?;
+    // Proposing the same change again would throw away the signatures that it has.
+    if agreement.proposed().is_none_or(|it| (&it.part, it.role) != (&change.part, change.role)) {
+        agreement.propose(change).map_err(about(genesis))?;
+    }
     save(&agreement, genesis, out)
 }
 
@@ -145,6 +151,7 @@ fn sync(genesis: &Path, force: bool, node: &NodeArguments, out: &Output) -> Resu
     let address = node.address(Preferred::Trader)?;
     let mut agreement = load(genesis)?;
     let runtime = super::runtime()?;
+    runtime.block_on(check_same_network(&address, &agreement.genesis))?;
     let known = parse_changes(&runtime.block_on(send(&address, &ListChanges))?)
         .map_err(|error| AskError::InvalidResponse(address.to_string(), error.into()))?;
     let overtaken = agreement.catch_up(&known).map_err(|error| {
@@ -185,6 +192,19 @@ fn withdraw_replays(agreement: &Agreement, recorded: usize, rules: Rules, genesi
         roster.apply(change);
     }
     Ok(())
+}
+
+/// Refuses a node of another network, and returns the node's entry. That is `None` for a node that cannot tell, because
+/// it has left the network or runs an early release.
+pub(super) async fn check_same_network(address: &Target, genesis: &Genesis) -> Result<Option<NodeEntry>, CliError> {
+    match ask(address, &ShowInviter).await {
+        Ok(Inviter { network: Hex(network), .. }) if network != genesis.network_id().0 => Err(CliError::Usage(
+            format!("{address} runs another network than {}: check --node and --dir", genesis.name),
+        )),
+        Ok(Inviter { node: Hex(entry), .. }) => Ok(Some(entry)),
+        Err(CliError::Node(AskError::UnknownRoute(_) | AskError::Refused(..))) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 /// The rules that a node's network follows.
@@ -232,7 +252,8 @@ fn hide_members(HideArguments { dry_run, withdraw, node }: &HideArguments, out: 
     let address = node.address(Preferred::Trader)?;
     let runtime = super::runtime()?;
     if *dry_run {
-        return runtime.block_on(show_report(&address, &ShowHiding { format: out.format() }, out));
+        runtime.block_on(show_report(&address, &ShowHiding { format: out.format() }, out))?;
+        return Repeated::typed(out).without_flag("--dry-run").say("To vote for that, run", out);
     }
     let told = runtime.block_on(send(&address, &Hiding { withdraw: *withdraw }))?;
     out.say(format_args!("{}", told.trim_end()))
@@ -389,7 +410,7 @@ mod tests {
     /// Asks for the rules at a port that responds with this status and no body.
     async fn rules_at_port_with(status: StatusCode) -> Result<Rules, CliError> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let target = Target::Port(listener.local_addr().unwrap().to_string(), None);
+        let target = Target::port(listener.local_addr().unwrap().to_string(), None);
         let respond = async {
             let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
             while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}

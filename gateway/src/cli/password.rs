@@ -6,7 +6,7 @@ use console::Term;
 use serde_json::json;
 use std::io::{IsTerminal, stdin};
 use waybill_admin::operations::passwords::SetPassword;
-use waybill_setup::directory::administrator::Login;
+use waybill_setup::directory::administrator::{Login, fits_properties};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -25,12 +25,20 @@ pub(super) fn run(Arguments { user, delete, node }: Arguments, out: &Output) -> 
     if !delete && stdin().is_terminal() && password != Some(read("Again")?) {
         return Err(CliError::usage("the passwords differ: nothing was changed"));
     }
+    let dir = node.found_dir().ok().flatten();
+    let is_administrator = dir.as_ref().is_some_and(|dir| dir.is_administrator(user));
+    if is_administrator && password.as_ref().is_some_and(|it| !it.is_empty() && !fits_properties(it)) {
+        return Err(CliError::usage(
+            "commands on this machine log in with this password, so it cannot have a control character, or a space at either end",
+        ));
+    }
     let question = SetPassword { user: user.to_owned(), password };
     let runtime = runtime()?;
     let mut remote = runtime.block_on(node.connect())?;
     runtime.block_on(remote.ask(&question))?;
     // Keep the administrator's file up to date, because commands on this machine log in with it.
-    if let (Ok(Some(dir)), Some(password)) = (node.found_dir(), question.password) {
+    if let (Some(dir), Some(password)) = (dir.filter(|_| is_administrator), question.password) {
+        dir.cancel_pending_password(user)?;
         dir.update_administrator(Some(Login { user: user.to_owned(), password }))?;
     }
     out.fields(json!({ "user": user, "deleted": delete }));

@@ -1,8 +1,10 @@
 //! `waybill payload` erases records and gives up lost batches, which Kafka's tools cannot do.
 
 mod by_key;
+mod last_preview;
 
 use super::client::{Preferred, fetch_report, send};
+use super::confirm::AsShown;
 use super::find::ByKeyArguments;
 use super::{CliError, NodeArguments, Output, runtime};
 use clap::Subcommand;
@@ -49,6 +51,8 @@ pub(super) struct EraseArguments {
     /// Erase what --key finds. Without this, the command only shows what would go.
     #[arg(long, requires = "keyed", conflicts_with_all = ["partition", "offsets", "status"])]
     yes: bool,
+    #[command(flatten)]
+    as_shown: AsShown,
     /// The reason. It stays on the ledger, where partners can read it, so do not include personal data.
     #[arg(long, required_unless_present = "status")]
     reason: Option<String>,
@@ -70,7 +74,7 @@ fn lost(LostArguments { skip, topic, without_partners, node }: LostArguments, ou
     if topic.is_some() && !skip {
         return Err(CliError::usage("a topic is only for --skip. To list what is lost in all topics, leave it out"));
     }
-    let address = node.address(Preferred::Trader)?;
+    let address = node.address(Preferred::Trader)?.telling(out);
     let runtime = runtime()?;
     let Some(topic) = topic else {
         return out.document(runtime.block_on(fetch_report(&address, &ListLosses { format: out.format() }))?);
@@ -80,11 +84,14 @@ fn lost(LostArguments { skip, topic, without_partners, node }: LostArguments, ou
 }
 
 fn erase(arguments: EraseArguments, out: &Output) -> Result<(), CliError> {
-    let EraseArguments { topic, partition, offsets, by_key, yes, reason, node, .. } = arguments;
-    if by_key.is_given()? {
-        return runtime()?.block_on(by_key::erase(&topic, &by_key, &reason.unwrap_or_default(), yes, &node, out));
+    if arguments.by_key.is_given()? {
+        return runtime()?.block_on(by_key::erase(&arguments, out));
     }
-    let address = node.address(Preferred::Trader)?;
+    if arguments.as_shown.is_given() {
+        return Err(CliError::usage("--as-shown belongs to the preview of --key"));
+    }
+    let EraseArguments { topic, partition, offsets, reason, node, .. } = arguments;
+    let address = node.address(Preferred::Trader)?.telling(out);
     let runtime = runtime()?;
     let (Some(partition), Some((first, last)), Some(reason)) = (partition, offsets, reason) else {
         let answer = runtime.block_on(fetch_report(&address, &ListErasures { topic, format: out.format() }))?;

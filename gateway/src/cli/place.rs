@@ -21,9 +21,9 @@ pub(super) struct NodeArguments {
     /// A node's HTTP address. The default is that of the node's directory, or of a running `waybill dev`.
     #[arg(long, value_name = "HOST:PORT", global = true, help_heading = HEADING)]
     pub node: Option<String>,
-    /// The data directory of `waybill dev`.
-    #[arg(long, value_name = "DIR", default_value = DEV_DATA_DIR, global = true, help_heading = HEADING)]
-    pub data_dir: PathBuf,
+    /// The data directory of `waybill dev`. The default is ./waybill-data.
+    #[arg(long, value_name = "DIR", global = true, help_heading = HEADING)]
+    pub data_dir: Option<PathBuf>,
     #[command(flatten)]
     pub login: LoginArguments,
 }
@@ -52,8 +52,8 @@ impl NodeArguments {
                 "this command goes to a Kafka listener: name the node with --dir or --bootstrap-server, without --node and --data-dir",
             ));
         }
-        let Some(port) = self.node.clone().map(|port| Target::Port(port, None)) else {
-            let all = Endpoints::load(&self.data_dir).map_err(CliError::usage)?.organisations;
+        let Some(port) = self.node.clone().map(|port| Target::port(port, None)) else {
+            let all = Endpoints::load(self.dev_dir()).map_err(CliError::usage)?.organisations;
             let listeners = all.iter().filter(|it| it.trades).take(1).map(|it| it.kafka.to_string());
             return connect_anonymously(listeners.collect(), purpose).await;
         };

@@ -251,7 +251,7 @@ fn export(arguments: &ExportArguments, out: &Output) -> Result<(), CliError> {
     if arguments.by_key.is_given()? || arguments.with_content {
         return runtime()?.block_on(content::of_records(arguments, out));
     }
-    let address = arguments.node.address(Preferred::Trader)?;
+    let address = arguments.node.address(Preferred::Trader)?.telling(out);
     let ExportArguments { topic, partition, format, receiver, .. } = arguments;
     let topic = topic.clone();
     if let Some((partition, offset)) = arguments.single_offset() {
@@ -283,7 +283,7 @@ fn save_receipt(
     let mut write = |bytes: &[u8]| {
         let file = match &mut file {
             Some(file) => file,
-            none => none.insert(File::create(&arguments.output)?),
+            none => none.insert(output::create(&arguments.output, output::FOR_ALL)?),
         };
         size += bytes.len();
         file.write_all(bytes)
@@ -305,7 +305,7 @@ fn save_receipt(
 }
 
 /// Reports that a file has been written. If that file is standard output, the report goes to standard error.
-fn saved(what: &str, bytes: u64, file: &Path, out: &Output) -> Result<(), CliError> {
+pub(super) fn saved(what: &str, bytes: u64, file: &Path, out: &Output) -> Result<(), CliError> {
     let done = format!("{what}: {bytes} bytes in {}", file.display());
     if output::is_stdout(file) {
         out.claim();

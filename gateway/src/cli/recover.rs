@@ -4,8 +4,9 @@
 //! handles a stopped node. Either way, [`decide`] chooses the steps.
 
 use super::client::{Preferred, ask, send};
+use super::confirm::{AsShown, Plan, Repeated, TO_GO_ON};
 use super::rejoin::LoneNode;
-use super::restore::{TakeoverArguments, run_with_node};
+use super::restore::{SUCCESSOR_OPTIONS, TakeoverArguments, run_with_node};
 use super::{CliError, NodeArguments, Output};
 use serde_json::json;
 use std::path::PathBuf;
@@ -30,6 +31,8 @@ pub(super) struct Arguments {
     /// Carry out the plan. Without this, nothing is changed.
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    as_shown: AsShown,
     /// The directory of the organisation's root, if it is not the node's root.dir.
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
@@ -78,11 +81,30 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
         ignores_backup: arguments.no_backup,
         was_reset: arguments.was_reset,
         is_confirmed: arguments.yes,
+        is_covered: Box::new(move |digest| arguments.as_shown.covers(&Plan::from(*digest))),
+        unconfirmed: Default::default(),
         presented: Default::default(),
     };
     let done = run_with_node(recover.run(&|line| say!(out, "{line}")));
-    recover.presented.take().iter().for_each(|plan| add_fields(plan, arguments.yes, out));
-    done
+    let unconfirmed = recover.unconfirmed.take().map(Plan::from);
+    let presented = recover.presented.take();
+    let has_no_steps = presented.as_ref().is_some_and(|plan| plan.steps.is_empty());
+    presented.iter().for_each(|plan| add_fields(plan, arguments.yes && unconfirmed.is_none(), out));
+    done?;
+    if has_no_steps {
+        out.warn_of_unused(&SUCCESSOR_OPTIONS, "the plan has no steps");
+    }
+    unconfirmed.map_or(Ok(()), |plan| end_preview(&plan, arguments.yes, out))
+}
+
+/// Gives the command for a plan that was not carried out. If it was confirmed, the confirmation was for another plan.
+fn end_preview(plan: &Plan, was_confirmed: bool, out: &Output) -> Result<(), CliError> {
+    let repeated = Repeated::typed(out).with_yes().as_shown(plan);
+    if !was_confirmed {
+        return repeated.say(TO_GO_ON, out);
+    }
+    let reason = "the last plan above is not one that a preview has shown, so it was not carried out. To do that, run";
+    Err(repeated.unconfirmed(reason.into(), out))
 }
 
 fn add_fields(PlanText { found, steps, lost }: &PlanText, is_confirmed: bool, out: &Output) {
@@ -108,12 +130,20 @@ async fn ask_node(arguments: &Arguments, lone: Option<&LoneNode>, out: &Output) 
             Decision::Plan(plan) => break plan,
         }
     };
-    // `--trust-clock` names its only step, which needs no preview and no further confirmation.
-    if !arguments.trust_clock {
-        add_fields(&plan.text(), arguments.yes, out);
-        plan.print(arguments.yes, &|line| say!(out, "{line}"));
+    if !plan.steps.contains(&Step::Request(Request::Rejoin)) {
+        out.warn_of_unused(&SUCCESSOR_OPTIONS, "the node runs");
     }
-    if arguments.yes || arguments.trust_clock {
+    // `--trust-clock` names its only step, which needs no preview and no further confirmation.
+    let shown = Plan::from(plan.text().digest());
+    let is_confirmed = arguments.trust_clock || arguments.yes && arguments.as_shown.covers(&shown);
+    if !arguments.trust_clock {
+        add_fields(&plan.text(), is_confirmed, out);
+        plan.print(is_confirmed, &|line| say!(out, "{line}"));
+    }
+    if !is_confirmed && !plan.steps.is_empty() {
+        end_preview(&shown, arguments.yes, out)?;
+    }
+    if is_confirmed {
         for step in &plan.steps {
             match step {
                 Step::Request(request) => say!(out, "{}", send_request(arguments, lone, request).await?),

@@ -2,8 +2,10 @@
 //! its quorum is lost.
 
 use super::client::{Preferred, fetch_report, send};
+use super::confirm::{AsShown, Plan, Repeated};
 use super::node::organisation;
 use super::remote::RemoteError;
+use super::take_over::WITH_ROOT;
 use super::{CliError, NodeArguments, Output};
 use serde_json::json;
 use std::io::ErrorKind;
@@ -28,10 +30,12 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "ORG,ORG", value_delimiter = ',')]
     without: Vec<String>,
     #[command(flatten)]
+    as_shown: AsShown,
+    #[command(flatten)]
     node: NodeArguments,
 }
 
-pub(super) fn run(Arguments { file, root, without, node }: &Arguments, out: &Output) -> Result<(), CliError> {
+pub(super) fn run(Arguments { file, root, without, as_shown, node }: &Arguments, out: &Output) -> Result<(), CliError> {
     let root = root.as_deref().map(Root::load).transpose()?;
     without.iter().try_for_each(|name| organisation(name).map(drop))?;
     let runtime = super::runtime()?;
@@ -48,6 +52,12 @@ pub(super) fn run(Arguments { file, root, without, node }: &Arguments, out: &Out
     if step.last.ledger != LedgerId::SYSTEM {
         return Err(CliError::file(file, "the step is not about the system ledger"));
     }
+    if let Some(other) = without.iter().find(|name| step.without.iter().all(|org| org.as_str() != *name)) {
+        out.warn_of_unused(
+            &["--without"],
+            &format!("the step does not leave {other} out. A new file begins a new step"),
+        );
+    }
     let Takeover { successor, last, without, .. } = step.clone();
     let without: String = without.iter().map(|org| format!(", without {org}")).collect();
     let id = successor.node;
@@ -56,7 +66,11 @@ pub(super) fn run(Arguments { file, root, without, node }: &Arguments, out: &Out
     let time = utc(last.time_ms);
     say!(out, "Node {id} of {org} continues the system ledger alone, from its block {height} of {time}{without}.");
     out.fields(json!({ "node": id.0, "organisation": org.as_str(), "height": height, "time": time, "done": false }));
-    let Some(root) = root else { return Ok(()) };
+    let plan = Plan::of(&format!("{id} {org} {height} {time}{without}"));
+    let Some(root) = root else {
+        return Repeated::typed(out).as_shown(&plan).with_option("--root", "DIR").say(WITH_ROOT, out);
+    };
+    as_shown.check(&plan, out)?;
     let ours = &root.part().org;
     let signature = root.sign(&step.signed().0);
     let is_successor = (org, step.root) == (&ours.id, ours.root_key);

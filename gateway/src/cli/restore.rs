@@ -35,7 +35,7 @@ pub(super) struct RestoreArguments {
     #[arg(long, conflicts_with_all = ["source", "root"])]
     confirm: bool,
     /// With --confirm: revoke these grants instead of reopening them. `waybill recover` lists them all.
-    #[arg(long, value_name = "ORG[:TOPICS]", value_delimiter = ',', requires = "confirm")]
+    #[arg(long, value_name = "ORG[:TOPICS]", value_delimiter = ',', requires = "confirm", conflicts_with_all = ["check", "source", "root"])]
     except: Vec<String>,
     #[command(flatten)]
     listening: Listening,
@@ -61,10 +61,20 @@ pub(super) struct TakeoverArguments {
     #[arg(long)]
     lose_changes: bool,
     /// How long each step waits for other organisations' nodes.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=604_800))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = wait)]
     wait: u64,
     #[command(flatten)]
     gap: super::take_over::GapArgument,
+}
+
+/// The options of [`TakeoverArguments`] and [`Listening`], which only a takeover or a successor uses.
+pub(super) const SUCCESSOR_OPTIONS: [&str; 8] =
+    ["--dismiss-all", "--without", "--lose-changes", "--gap", "--address", "--listen", "--kafka-port", "--http-port"];
+
+fn wait(text: &str) -> Result<u64, &'static str> {
+    const WEEK_SECONDS: u64 = 7 * 24 * 60 * 60;
+    let seconds = waybill_admin::typed::seconds(text)?;
+    if (1..=WEEK_SECONDS).contains(&seconds) { Ok(seconds) } else { Err("write a time from one second to a week") }
 }
 
 impl TakeoverArguments {
@@ -88,6 +98,7 @@ impl TakeoverArguments {
 
 pub(super) fn restore(arguments: RestoreArguments, out: &Output) -> Result<(), CliError> {
     let Some(source) = &arguments.source else {
+        out.warn_of_unused(&[&SUCCESSOR_OPTIONS[..], &["--id"]].concat(), "--confirm makes no successor");
         let address = arguments.node.address(Preferred::Trader)?;
         say!(out, "{}", super::runtime()?.block_on(send(&address, &Confirming { except: arguments.except }))?);
         return Ok(());
@@ -109,6 +120,10 @@ pub(super) fn restore(arguments: RestoreArguments, out: &Output) -> Result<(), C
         id: arguments.id.map(NodeId),
         ..arguments.takeover.restore(root, NodeDir::new(dir), arguments.listening)?
     };
+    if arguments.check {
+        let unchecked = SUCCESSOR_OPTIONS.into_iter().filter(|option| *option != "--gap").chain(["--id"]);
+        out.warn_of_unused(&Vec::from_iter(unchecked), "--check makes no successor");
+    }
     let backup_files = BackupFiles::new(source)?;
     let say = &|line| say!(out, "{line}");
     run_with_node(async {

@@ -1,6 +1,7 @@
 //! `waybill secure` makes a node require TLS and a login. Other commands use this module to report what is still
 //! unsafe.
 
+use super::output::complain;
 use super::output::{path, remark};
 use super::{CliError, DirArgument, Output};
 use serde_json::json;
@@ -29,7 +30,7 @@ pub(super) fn run(Arguments { securing, dir }: Arguments, out: &Output) -> Resul
 /// Prints how clients connect. It shows a password only if it is new and nobody knows it yet, because the output may go
 /// to a log.
 pub(super) fn tell(dir: &NodeDir, secured: &Secured, out: &Output) {
-    let Secured { server, page, user, new_password, closed, others_lack_ca, denies_by_default } = secured;
+    let Secured { server, page, user, new_password, closed, others_lack_ca, denies_by_default, .. } = secured;
     let client = dir.client_properties(server.clone());
     let login = Login { user: user.clone(), password: new_password.clone().unwrap_or_else(|| "PASSWORD".into()) };
     let properties = client.for_librdkafka(&login);
@@ -58,6 +59,12 @@ pub(super) fn tell(dir: &NodeDir, secured: &Secured, out: &Output) {
         ),
     }
     say!(out, "\n{properties}");
+    if secured.replaces_local_password {
+        complain(&format!(
+            "warning: those files now have another password, which was not checked and was not set for {user}. If logins \
+             fail, repeat this with --new-password"
+        ));
+    }
     if let Some(ca) = &client.ca {
         say!(out, "Clients on other machines need a copy of {}.", ca.display());
     }

@@ -102,8 +102,11 @@ impl Report {
         };
         let ready = if status.ready { "ready" } else { "NOT READY" };
         let clients = status.listeners.join(", ");
-        let page =
-            if let Target::Port(port, None) = address { format!(" Web page: http://{port}/") } else { String::new() };
+        let page = if let Target::Port(port, None, _) = address {
+            format!(" Web page: http://{port}/")
+        } else {
+            String::new()
+        };
         let is_removed = status.problems.iter().any(|problem| problem.kind == "removed");
         let standing = match is_removed {
             true => format!("{we} has been REMOVED from the network {network}, and this node runs on alone."),
@@ -309,7 +312,7 @@ mod tests {
             invitations: (0..100).map(invited).collect(),
             ..Status::default()
         };
-        let Report(text) = Report::of(&status, &Target::Port("127.0.0.1:9096".into(), None), "", false);
+        let Report(text) = Report::of(&status, &Target::port("127.0.0.1:9096".into(), None), "", false);
         assert!(text.lines().count() < 22 && !text.contains("Problems"), "{text}");
         for expected in [
             "notary  node 3       core    NOT CONNECTED: the port is closed",

@@ -2,6 +2,7 @@
 
 use super::Output;
 use super::output::harmless_json;
+use super::topic_names::TopicNames;
 use serde::Serialize;
 use std::fmt::Display;
 use std::io::{self, BufWriter, Write};
@@ -16,6 +17,7 @@ pub(super) struct Table<const N: usize> {
     columns: Columns<N>,
     is_json: bool,
     has_begun: bool,
+    topics: TopicNames,
 }
 
 impl<const N: usize> Table<N> {
@@ -23,13 +25,20 @@ impl<const N: usize> Table<N> {
         out.claim();
         let column =
             |heading| if NUMBERS.contains(&heading) { Column::right(heading, 0) } else { Column::left(heading, 0) };
-        Table { columns: Columns(headings.map(column)), is_json: out.is_json(), has_begun: false }
+        Table {
+            columns: Columns(headings.map(column)),
+            is_json: out.is_json(),
+            has_begun: false,
+            topics: out.topics().clone(),
+        }
     }
 
     pub fn print<T: Serialize>(&mut self, rows: Vec<T>, cells: fn(T) -> [String; N]) -> io::Result<()> {
         let mut out = BufWriter::new(io::stdout().lock());
         if self.is_json {
-            rows.iter().try_for_each(|row| writeln!(out, "{}", harmless_json(serde_json::to_string(row)?)))?;
+            for row in rows {
+                writeln!(out, "{}", harmless_json(self.topics.added_to_row(serde_json::to_string(&row)?)))?;
+            }
             return out.flush();
         }
 

@@ -2,6 +2,7 @@
 //! nodes sequenced.
 
 use super::client::{Preferred, send};
+use super::confirm::{AsShown, Plan, Repeated};
 use super::error::AskError;
 use super::node::organisation;
 use super::{CliError, NodeArguments, Output};
@@ -13,6 +14,9 @@ use waybill_types::plural::count;
 use waybill_types::takeover::GAP;
 use waybill_types::{Codec, Takeover, hex};
 
+/// Ends the preview of a command that signs only when it is given the root.
+pub(super) const WITH_ROOT: &str = "Nothing was changed. To go on, run this with the root's directory for DIR";
+
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
     /// The root's directory. Without it, the command only shows what it would do.
@@ -23,6 +27,8 @@ pub(super) struct Arguments {
     without: Vec<String>,
     #[command(flatten)]
     gap: GapArgument,
+    #[command(flatten)]
+    as_shown: AsShown,
     #[command(flatten)]
     node: NodeArguments,
 }
@@ -36,7 +42,7 @@ pub(super) struct GapArgument {
 }
 
 pub(super) fn run(
-    Arguments { root, without, gap: GapArgument { gap }, node }: &Arguments,
+    Arguments { root, without, gap: GapArgument { gap }, as_shown, node }: &Arguments,
     out: &Output,
 ) -> Result<(), CliError> {
     let root = root.as_deref().map(Root::load).transpose()?;
@@ -61,7 +67,17 @@ pub(super) fn run(
             *step = hex::encode(&Takeover { skipped, ..Planned::decode(step)? }.to_bytes());
         }
     }
+    let mut shown = Vec::new();
+    for Planned { topic, partition, step } in &planned {
+        let step = step.iter().map(|step| Planned::decode(step)).collect::<Result<Vec<_>, _>>()?;
+        shown.extend(step.iter().map(|step| format!("{topic}, partition {partition}, {}", describe(step, "can be"))));
+    }
+    let plan = Plan::of(&shown.join("\n"));
     if let Some(root) = &root {
+        if !as_shown.covers(&plan) {
+            shown.iter().try_for_each(|line| out.say(line))?;
+        }
+        as_shown.check(&plan, out)?;
         let steps = planned.iter().flat_map(|planned| &planned.step).map(|step| sign(root, step));
         let steps = steps.collect::<Result<Vec<_>, _>>()?;
         planned.retain(|planned| planned.step.is_err());
@@ -79,6 +95,9 @@ pub(super) fn run(
             "partitions",
             json!({ "topic": topic, "partition": partition, "taken_over": is_taken_over, "obstacle": obstacle }),
         );
+    }
+    if root.is_none() && !shown.is_empty() {
+        Repeated::typed(out).as_shown(&plan).with_option("--root", "DIR").say(WITH_ROOT, out)?;
     }
     match planned.iter().filter(|planned| planned.step.is_err()).count() {
         0 => Ok(()),

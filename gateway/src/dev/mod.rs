@@ -129,6 +129,9 @@ impl Options {
 /// Why the network does not start. Each is one sentence that says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum DevError {
+    /// The options leave this process nothing to run.
+    #[error("--without leaves out every organisation that --only names, so no node would run")]
+    NoNodes,
     /// A port is taken.
     #[error("port {port} is in use: stop what uses it, or choose other ports with --port ({source})")]
     Port {
@@ -215,6 +218,7 @@ impl Hosts {
         let known = |name: &str| ORGANISATIONS.iter().any(|(known, _)| *known == name);
         match without.iter().chain(&only).find(|name| !known(name)) {
             Some(unknown) => Err(DevError::UnknownOrganisation(unknown.clone())),
+            None if !only.is_empty() && only.iter().all(|name| without.contains(name)) => Err(DevError::NoNodes),
             None => Ok(Hosts { without, only }),
         }
     }
@@ -423,8 +427,12 @@ impl Dev {
     }
 
     fn schemas_banner(&self) -> String {
-        let line = |it: &Endpoint| Some(format!("  {:9} schema.registry.url=http://{}\n", it.name, it.schemas?));
-        match self.endpoints.organisations.iter().filter_map(line).collect::<String>() {
+        let traders = self.endpoints.organisations.iter().filter(|endpoint| endpoint.trades);
+        let line = |Endpoint { name, schemas, .. }: &Endpoint| match schemas {
+            Some(address) => format!("  {name:9} schema.registry.url=http://{address}\n"),
+            None => format!("  {name:9} off, since its port is taken: choose others with --port\n"),
+        };
+        match traders.map(line).collect::<String>() {
             lines if lines.is_empty() => lines,
             lines => format!("\nSchemas that have travelled with records, for deserialisers:\n\n{lines}"),
         }

@@ -14,7 +14,7 @@ use waybill_broker::broker::Broker;
 use waybill_broker::session::Context;
 use waybill_ledger::organisation::alerts::Alert;
 use waybill_ledger::organisation::{AclOperation, ResourceKind};
-use waybill_node::lookup;
+use waybill_node::lookup::{self, LookupError, Meant};
 use waybill_node::names::{NamedTopic, Naming};
 use waybill_types::TopicId;
 
@@ -41,6 +41,7 @@ impl Viewer {
         let acls = Acls::of(broker.gate.clone(), &principal, address.ip());
         let request = format!("{} {}", head.method, head.uri.path());
         let session = Session::new(broker.gate.clone(), Context::outside(principal, address, ""), Door::Web, request);
+        let session = session.with_typed_names();
         Viewer { naming: broker.naming.clone(), user: Some(User { session, acls, token: signed_in.token.clone() }) }
     }
 
@@ -55,29 +56,30 @@ impl Viewer {
 
     /// The topics with ledgers that the viewer may describe, in no order.
     pub fn topics(&self) -> Vec<NamedTopic> {
-        let mut topics = self.naming.names().all();
-        topics.retain(|topic| self.sees(topic));
-        topics
+        let visible = self.naming.names().all().into_iter().filter(|topic| self.sees(topic));
+        visible.map(|topic| lookup::listed_for_people(&self.naming, topic)).collect()
     }
 
     /// Finds a topic by name. A topic that the viewer may not describe looks like one that does not exist.
     pub fn topic(&self, name: &str) -> Result<NamedTopic, String> {
-        let found = lookup::current(&self.naming, name);
-        let may = || self.user.as_ref().is_none_or(|it| it.session.known_topic(name, AclOperation::Describe).is_ok());
-        found.filter(|_| may()).ok_or_else(|| format!("There is no topic “{name}” that you may see."))
+        self.look_up(name)?.current().ok_or_else(|| unknown(name))
     }
 
     /// Like [`topic`](Self::topic), but also finds a topic that is deleted or no longer shared. Only the evidence of
     /// such a topic may be shown.
     pub fn evidence_topic(&self, name: &str) -> Result<EvidenceTopic, String> {
-        let may = || self.user.as_ref().is_none_or(|it| it.session.known_topic(name, AclOperation::Describe).is_ok());
-        let known = lookup::ever(&self.naming, name).filter(|_| may());
-        let topic = known.ok_or_else(|| format!("There is no topic “{name}” that you may see."))?.topic.clone();
-        let current = lookup::current(&self.naming, name).map(|current| current.name);
-        Ok(EvidenceTopic {
-            name: current.unwrap_or_else(|| self.naming.names().last_name_of(&topic)),
-            topic: topic.into(),
-        })
+        Ok(EvidenceTopic::of(&self.naming, self.look_up(name)?))
+    }
+
+    fn look_up(&self, name: &str) -> Result<Meant, String> {
+        let session = self.user.as_ref().map(|user| &user.session);
+        match session.map_or_else(|| lookup::resolve(&self.naming, name), |session| session.look_up(name)) {
+            Err(LookupError::Ambiguous(ambiguity)) if !ambiguity.topics.is_empty() => Err(format!("{ambiguity}.")),
+            meant => {
+                let may = session.is_none_or(|session| session.known_topic(name, AclOperation::Describe).is_ok());
+                meant.into_iter().find(|_| may).ok_or_else(|| unknown(name))
+            }
+        }
     }
 
     /// The topics that clients can no longer use, in which the organisation has sent or signed for something. The
@@ -101,7 +103,8 @@ impl Viewer {
     pub fn topic_by_id(&self, id: TopicId) -> Option<NamedTopic> {
         // For an unknown id, `find_by_id` would search all topics.
         self.naming.ledgers.system().topic(id)?;
-        self.naming.names().find_by_id(id).filter(|topic| self.sees(topic))
+        let found = self.naming.names().find_by_id(id).filter(|topic| self.sees(topic));
+        found.map(|topic| lookup::listed_for_people(&self.naming, topic))
     }
 
     /// Returns the name under which lists show a topic, if the viewer may see the topic.
@@ -201,6 +204,10 @@ impl Viewer {
     fn signed_in(&self) -> Result<&User, String> {
         self.user.as_ref().ok_or_else(|| "This page is read-only.".into())
     }
+}
+
+fn unknown(name: &str) -> String {
+    format!("There is no topic “{name}” that you may see.")
 }
 
 impl User {

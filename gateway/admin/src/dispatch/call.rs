@@ -24,7 +24,7 @@ use waybill_consensus::node::Awaited;
 use waybill_http::{Connection, read_body};
 use waybill_node::hurrying::{self, Scope};
 use waybill_node::ledgers::Ledgers;
-use waybill_node::lookup;
+use waybill_node::lookup::LookupError;
 use waybill_protocol::wire::frame::{Place, Share};
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_types::OrgId;
@@ -93,6 +93,7 @@ impl Call {
             Way::Port(_, connection) => connection.clone(),
             Way::Login(_) => Connection::new(session.context.address),
         };
+        let session = session.with_typed_names();
         Call { broker, session, connection, head, way, parameters, body, place: None }
     }
 
@@ -151,23 +152,32 @@ impl Call {
 
     /// Returns the id of the topic in the path, or the name unchanged if it is unknown. The global ledger needs the id,
     /// because it does not know our clients' names for topics.
-    pub fn topic(&self) -> Option<String> {
-        let name = self.parameter(0)?;
-        let known = lookup::ever(&self.broker.naming, name);
-        Some(known.map_or_else(|| name.to_owned(), |known| known.topic.id.to_string()))
+    pub fn topic(&self) -> Result<Option<String>, Refused> {
+        let Some(name) = self.parameter(0) else { return Ok(None) };
+        match self.session.look_up(name) {
+            Ok(meant) => Ok(Some(meant.topic().id.to_string())),
+            Err(LookupError::Unknown(name)) => Ok(Some(name)),
+            Err(ambiguous) => Err(ambiguous.into()),
+        }
     }
 
     /// Opens a topic of files with the user's permissions.
     pub fn files<'a>(&self, topic: &'a str) -> BoxFuture<'a, Result<FileTopic, FileError>> {
         let files = self.broker.files.clone();
         let session = self.session.clone();
-        Box::pin(async move { files.open(Some(&session), topic).await })
+        Box::pin(async move {
+            let opened = files.open(Some(&session), topic).await;
+            if let Err(FileError::NoTopic(_)) = opened {
+                session.check_unambiguous(topic)?;
+            }
+            opened
+        })
     }
 
     /// Waits for the evidence that the request is about.
     pub(super) async fn await_evidence(&mut self, about: About, awaited: Awaited) -> MissingEvidence {
         let node = self.ledgers().consensus.clone();
-        // If the name is unknown there is nothing to wait for, and the handler will refuse it.
+        // If the name is unknown or ambiguous there is nothing to wait for, and the handler will refuse it.
         let Some(scope) = self.scope(about) else { return MissingEvidence::default() };
         let mut outstanding = hurrying::before_reading(&node, &scope, awaited).await;
         if scope == Scope::All && !self.is_insider() {
@@ -180,7 +190,7 @@ impl Call {
     fn scope(&self, about: About) -> Option<Scope> {
         match (about, self.parameter(0).filter(|name| !name.is_empty())) {
             (About::Topics, None) => Some(Scope::All),
-            (About::Topics, Some(name)) => Some(Scope::Topic(lookup::ever(&self.broker.naming, name)?.topic.id)),
+            (About::Topics, Some(name)) => Some(Scope::Topic(self.session.look_up(name).ok()?.topic().id)),
             (About::Partner, Some(name)) => OrgId::new(name).ok().map(Scope::Partner),
             (About::Partner, None) => {
                 let (_, name) = pairs(self.query()).find(|(parameter, _)| *parameter == "partner")?;

@@ -32,8 +32,11 @@ pub use route::{Needs, Operation, Permission, Route, Served};
 
 use crate::missing_evidence::MissingEvidence;
 use crate::reply::{Refused, Reply};
-use waybill_node::lookup;
+use axum::http::HeaderValue;
 use waybill_tasks::BoxFuture;
+
+/// A response has this header once for each topic that its request has named. Its value is the topic's full name.
+pub const TOPIC_HEADER: &str = "waybill-topic";
 
 /// One row of the [table](crate::operations::table).
 pub(crate) struct Entry {
@@ -51,7 +54,18 @@ pub(crate) enum Handler {
 }
 
 /// Answers an HTTP request that has been admitted at the HTTP port or after a login.
-pub(crate) async fn dispatch(entry: &Entry, mut call: Call) -> Reply {
+pub(crate) async fn dispatch(entry: &Entry, call: Call) -> Reply {
+    let session = call.session.clone();
+    let mut response = run_handler(entry, call).await?;
+    for topic in session.topics_meant() {
+        // The names of organisations and topics consist of ASCII letters, digits and punctuation.
+        let value = HeaderValue::try_from(topic.to_string()).map_err(Refused::internal)?;
+        response.headers_mut().append(TOPIC_HEADER, value);
+    }
+    Ok(response)
+}
+
+async fn run_handler(entry: &Entry, mut call: Call) -> Reply {
     let route = &entry.route;
     let handler = match entry.handler {
         Handler::Command(handler) => return handler(call).await,
@@ -70,11 +84,11 @@ pub(crate) async fn dispatch(entry: &Entry, mut call: Call) -> Reply {
     };
 
     // The global ledger knows a topic by its id, but a refusal must use the name that the caller gave.
-    let naming = call.broker.naming.clone();
+    let session = call.session.clone();
     let name = call.parameter(0).map(str::to_owned);
     let response = handler(call).await.map_err(|Refused(status, reason)| {
         let renamed =
-            name.and_then(|name| Some(reason.replace(&lookup::ever(&naming, &name)?.topic.id.to_string(), &name)));
+            name.and_then(|name| Some(reason.replace(&session.look_up(&name).ok()?.topic().id.to_string(), &name)));
         Refused(status, renamed.unwrap_or(reason))
     })?;
     Ok(missing.attach(response))

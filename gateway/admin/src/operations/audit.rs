@@ -7,6 +7,7 @@
 
 use crate::dispatch::query::{is_json, number, pairs, time};
 use crate::dispatch::{Call, Encoded, Format, Request};
+use crate::missing_evidence::MissingEvidence;
 use crate::reply::{JSON, Refused, Reply, TEXT, check_not_withheld, typed};
 use axum::body::Body;
 use bytes::Bytes;
@@ -125,6 +126,9 @@ impl Asked {
                 }
             }
         }
+        if from > to || since > until {
+            return Err("the offsets or the period end before they begin".into());
+        }
         let offsets = from..=to;
         let sent_ms = since..=until;
         let query = Query { topic: topic.map(str::to_owned), partition, offsets, sent_ms, organisation, passed: None };
@@ -163,6 +167,13 @@ impl Asked {
         Ok(())
     }
 
+    /// Refuses a misspelt organisation, which would match nothing.
+    fn check_organisation(&self, ledgers: &Ledgers) -> Result<(), String> {
+        let What::Deliveries(Query { organisation: Some(name), .. }) = &self.what else { return Ok(()) };
+        let is_known = ledgers.system().roster().organisations_ever().any(|org| org.as_str() == name);
+        if is_known { Ok(()) } else { Err(format!("{name} has never been in the network")) }
+    }
+
     /// The requested topic and partition, if the query names them.
     fn place(&self) -> (Option<&str>, Option<u32>) {
         match &self.what {
@@ -171,10 +182,11 @@ impl Asked {
         }
     }
 
-    fn check(&self, global: &GlobalLedger) -> Result<(), AuditError> {
+    /// Validates the query, and returns whether a cut has removed some of the rows that it asks for.
+    fn check(&self, global: &GlobalLedger) -> Result<bool, AuditError> {
         match &self.what {
-            What::Deliveries(query) => audit::query(global, query).map(drop),
-            What::Evidence(query) => audit::evidence(global, query).map(drop),
+            What::Deliveries(query) => audit::query(global, query).map(|rows| rows.is_cut()),
+            What::Evidence(query) => audit::evidence(global, query).map(|_| false),
         }
     }
 
@@ -194,7 +206,7 @@ impl Asked {
 }
 
 pub(super) async fn deliveries(call: Call) -> Reply {
-    let asked = Asked::deliveries(call.topic().as_deref(), call.query()).map_err(Refused::bad_request)?;
+    let asked = Asked::deliveries(call.topic()?.as_deref(), call.query()).map_err(Refused::bad_request)?;
     if let Some(group) = &asked.group {
         call.session.known_group(group, AclOperation::Describe).map_err(Refused::denied)?;
     }
@@ -202,13 +214,14 @@ pub(super) async fn deliveries(call: Call) -> Reply {
 }
 
 pub(super) async fn evidence(call: Call) -> Reply {
-    let asked = Asked::evidence(call.topic().as_deref(), call.query());
+    let asked = Asked::evidence(call.topic()?.as_deref(), call.query());
     rows(call.ledgers(), asked.map_err(Refused::bad_request)?).await
 }
 
 /// Streams the rows as they are read, in bounded memory.
 async fn rows(ledgers: &Ledgers, mut asked: Asked) -> Reply {
     asked.look_up_group(ledgers).map_err(Refused::not_found)?;
+    asked.check_organisation(ledgers).map_err(Refused::not_found)?;
     if let (Some(topic), partition) = asked.place() {
         check_not_withheld(ledgers, topic, partition)?;
     }
@@ -220,7 +233,8 @@ async fn rows(ledgers: &Ledgers, mut asked: Asked) -> Reply {
         let asked = asked.clone();
         spawn_blocking("http-request", move || asked.check(&global))
     };
-    checked.await??;
+    // A table says so in its last line, for which JSON has no place.
+    let cut = (checked.await?? && asked.json).then(|| audit::IS_CUT.to_owned());
     let content_type = if asked.json { JSON } else { TEXT };
     spawn_blocking("http-request", move || {
         let mut out = io::BufWriter::with_capacity(CHUNK_BYTES, Chunks(chunks.clone()));
@@ -230,7 +244,8 @@ async fn rows(ledgers: &Ledgers, mut asked: Asked) -> Reply {
             let _ = block_on(chunks.send(Err(error)));
         }
     });
-    typed(content_type, Body::from_stream(stream::poll_fn(move |context| sent.poll_recv(context))))
+    let response = typed(content_type, Body::from_stream(stream::poll_fn(move |context| sent.poll_recv(context))));
+    Ok(MissingEvidence(Vec::from_iter(cut)).attach(response?))
 }
 
 struct Chunks(mpsc::Sender<io::Result<Bytes>>);

@@ -2,7 +2,7 @@
 
 use crate::dispatch::query::only_format;
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request};
-use crate::operations::lookups::{UnknownTopic, find_topic};
+use crate::operations::lookups::find_topic;
 use crate::reply::{Refused, Reply, json, text};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -18,6 +18,7 @@ use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_broker::topics::install;
 use waybill_ledger::organisation::AclOperation;
+use waybill_node::lookup::{self, LookupError};
 use waybill_protocol::error::Failure;
 use waybill_types::columns::{Column, Columns};
 use waybill_types::hex;
@@ -63,7 +64,7 @@ pub struct Unbinding {
 pub enum ContractError {
     /// The operator has named a topic that this node does not know.
     #[error(transparent)]
-    UnknownTopic(#[from] UnknownTopic),
+    UnknownTopic(#[from] LookupError),
     /// The command's module cannot be decoded.
     #[error("the module is not Base64: {0}")]
     NotBase64(base64::DecodeError),
@@ -117,13 +118,14 @@ impl AdminCommand for Unbinding {
     }
 
     fn change(&self, broker: &Broker) -> Option<Change> {
-        let bound = find_topic(&broker.naming, &self.topic).ok().and_then(|topic| install::binding(&topic));
+        let found = lookup::resolve(&broker.naming, &self.topic);
+        let bound = found.ok().and_then(|meant| install::binding(meant.topic()));
         Some(Change::new("contract", "remove", &self.topic).with("contract", bound.map(|bound| bound.to_string())))
     }
 
-    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
+    fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<Self::Error> {
         Box::pin(async move {
-            let topic = find_topic(&broker.naming, &self.topic)?;
+            let topic = find_topic(&session, &self.topic)?;
             Ok(
                 match install::remove(&broker.topics, &topic, Instant::now() + TIMEOUT)
                     .await

@@ -5,8 +5,9 @@
 
 use crate::dispatch::query::asks_for_json;
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request, with_fields};
-use crate::operations::lookups::{InvalidOrganisation, UnknownTopic, find_topic, parse_organisation};
-use crate::reply::{Refused, Reply, json, text};
+use crate::missing_evidence::MissingEvidence;
+use crate::operations::lookups::{InvalidOrganisation, find_topic, parse_organisation};
+use crate::reply::{Reply, json, text};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::fmt::Write;
@@ -18,6 +19,7 @@ use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::state_machine::{Topic, conditions};
 use waybill_node::delivery::claims::answer::{AnswerError, answer};
 use waybill_node::delivery::claims::skip;
+use waybill_node::lookup::LookupError;
 use waybill_node::names::Naming;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::claims::Answer;
@@ -76,7 +78,7 @@ pub enum DeliveryError {
     RulesTooOld,
     /// The operator has named a topic that this node does not know.
     #[error(transparent)]
-    UnknownTopic(#[from] UnknownTopic),
+    UnknownTopic(#[from] LookupError),
     /// The reader's name is not a valid name for an organisation.
     #[error(transparent)]
     InvalidOrganisation(#[from] InvalidOrganisation),
@@ -113,13 +115,13 @@ impl AdminCommand for DeliveryCommand {
         ))
     }
 
-    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
-        Box::pin(apply(broker, self))
+    fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<Self::Error> {
+        Box::pin(apply(broker, session, self))
     }
 }
 
 /// Applies a decision, and describes the result.
-async fn apply(broker: Arc<Broker>, command: DeliveryCommand) -> Result<String, DeliveryError> {
+async fn apply(broker: Arc<Broker>, session: Session, command: DeliveryCommand) -> Result<String, DeliveryError> {
     let naming = &broker.naming;
     let ledgers = &broker.ledgers;
     if !ledgers.system().rules().know_conditions() {
@@ -128,14 +130,14 @@ async fn apply(broker: Arc<Broker>, command: DeliveryCommand) -> Result<String, 
     let skips = matches!(command, DeliveryCommand::Skip { .. });
     match command {
         DeliveryCommand::Answer { topic, partition, first, last, reader, text } => {
-            let found = ledgers.partition(&find_topic(naming, &topic)?, partition);
+            let found = ledgers.partition(&find_topic(&session, &topic)?, partition);
             let found = found.map_err(|_| DeliveryError::PartitionNotServed(topic, partition))?;
             let reader = parse_organisation(&reader)?;
             answer(&found.replica, &ledgers.org, Answer { reader, first, last, text }).await?;
             Ok(format!("the answer is on the ledger: receipts for offsets {first} to {last} show it beside the claim"))
         }
         DeliveryCommand::Skip { topic } | DeliveryCommand::Wait { topic } => {
-            let topic = find_topic(naming, &topic)?;
+            let topic = find_topic(&session, &topic)?;
             skip::choose(ledgers, topic.id, skips).await.map_err(DeliveryError::NotStored)?;
             Ok(status(naming, &topic))
         }
@@ -145,8 +147,10 @@ async fn apply(broker: Arc<Broker>, command: DeliveryCommand) -> Result<String, 
 /// Reports a topic's delivery deadline, whether our consumers skip, and the offsets for which readers have made claims.
 pub(super) async fn tell(call: Call) -> Reply {
     let naming = &call.broker.naming;
-    let topic = find_topic(naming, call.parameter(0).unwrap_or_default()).map_err(Refused::not_found)?;
-    if asks_for_json(call.query()) { json(&status_fields(naming, &topic)) } else { text(status(naming, &topic)) }
+    let topic = find_topic(&call.session, call.parameter(0).unwrap_or_default())?;
+    let response =
+        if asks_for_json(call.query()) { json(&status_fields(naming, &topic)) } else { text(status(naming, &topic)) };
+    Ok(MissingEvidence::of_unfollowed(&naming.ledgers.consensus, &topic).attach(response?))
 }
 
 fn status_fields(naming: &Naming, topic: &Topic) -> Value {

@@ -4,7 +4,7 @@
 
 use crate::dispatch::query::only_format;
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request, with_fields};
-use crate::operations::lookups::{UnknownPartition, UnknownTopic, find_partition};
+use crate::operations::lookups::{UnknownPartition, find_partition};
 use crate::reply::{Refused, Reply, check_not_withheld, json, text};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -22,7 +22,7 @@ use waybill_ledger::state_machine::Erasure;
 use waybill_node::deletion::erase::{self, EraseError};
 use waybill_node::deletion::erase_own;
 use waybill_node::ledgers::Ledgers;
-use waybill_node::lookup;
+use waybill_node::lookup::LookupError;
 use waybill_protocol::error::Failure;
 use waybill_protocol::text::plain;
 use waybill_receipts::audit::{Answer, Copies, answers};
@@ -78,7 +78,7 @@ pub enum ErasingError {
 #[derive(Debug, thiserror::Error)]
 enum ListError {
     #[error(transparent)]
-    UnknownTopic(#[from] UnknownTopic),
+    UnknownTopic(#[from] LookupError),
     #[error("the global ledger cannot be read: {0}")]
     GlobalUnreadable(#[from] SourceError),
     #[error("the ledger cannot be read: {0}")]
@@ -119,18 +119,19 @@ impl AdminCommand for Erasing {
         Some(with_fields(Change::new("topic", "erase", &self.topic), self, &["partition", "first", "last", "reason"]))
     }
 
-    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
-        Box::pin(apply(broker, self))
+    fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<Self::Error> {
+        Box::pin(apply(broker, session, self))
     }
 }
 
 /// Submits an erasure, and describes the result. If the partition's ledger can no longer carry it after a removal, only
 /// our own copies are erased.
-async fn apply(broker: Arc<Broker>, wanted: Erasing) -> Result<String, ErasingError> {
+async fn apply(broker: Arc<Broker>, session: Session, wanted: Erasing) -> Result<String, ErasingError> {
     let Erasing { topic, partition, first, last, reason } = &wanted;
-    if let Some(known) = lookup::ever(&broker.naming, topic)
-        && let Some(ledger) = known.topic.ledgers().find(|ledger| i64::from(ledger.partition) == i64::from(*partition))
-        && erase_own::is_the_only_way(&broker.ledgers, &known.topic, ledger, &(*first..=*last)).await?
+    if let Ok(meant) = session.look_up(topic)
+        && let Some(ledger) =
+            meant.topic().ledgers().find(|ledger| i64::from(ledger.partition) == i64::from(*partition))
+        && erase_own::is_the_only_way(&broker.ledgers, meant.topic(), ledger, &(*first..=*last)).await?
     {
         let (first, last) = erase_own::erase(&broker.ledgers, ledger, *first..=*last, reason).await?.into_inner();
         return Ok(format!(
@@ -139,17 +140,24 @@ async fn apply(broker: Arc<Broker>, wanted: Erasing) -> Result<String, ErasingEr
             org = broker.ledgers.org
         ));
     }
-    let partition = find_partition(&broker.naming, topic, *partition)?;
+    let partition = find_partition(&broker.ledgers, &session, topic, *partition)?;
     let erased =
         erase::erase(&partition, &broker.ledgers.org, *first..=*last, reason, Instant::now() + TIMEOUT).await?;
+    let more = if partition.replica.reader.has_files() {
+        ". Each file that has a piece there is erased whole".to_owned()
+    } else if erased != (*first..=*last) {
+        format!(". That is more than the offsets {first} to {last}, because these batches can only be erased whole")
+    } else {
+        String::new()
+    };
     let (first, last) = erased.into_inner();
-    Ok(format!("offsets {first} to {last} are erased: nodes no longer serve them, and remove their copies"))
+    Ok(format!("offsets {first} to {last} are erased: nodes no longer serve them, and remove their copies{more}"))
 }
 
 /// Lists a topic's erasures.
 pub(super) async fn tell(call: Call) -> Reply {
     let ledgers = call.ledgers();
-    let topic = call.topic().unwrap_or_default();
+    let topic = call.topic()?.unwrap_or_default();
     let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
     check_not_withheld(ledgers, &topic, None)?;
     let erased = erased(ledgers, &topic)?;
@@ -157,7 +165,7 @@ pub(super) async fn tell(call: Call) -> Reply {
 }
 
 fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, ListError> {
-    let known = ledgers.consensus.global().topic(topic).ok_or_else(|| UnknownTopic(topic.to_owned()))?;
+    let known = ledgers.consensus.global().topic(topic).ok_or_else(|| LookupError::Unknown(topic.to_owned()))?;
     let mut all = Vec::new();
     for ledger in known.topic.ledgers() {
         let global = ledgers.consensus.global();

@@ -2,12 +2,13 @@
 
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Question, Request, with_fields};
 use crate::feeds::Feed;
-use crate::operations::lookups::{UnknownTopic, find_topic};
+use crate::operations::lookups::find_topic;
 use crate::reply::Refused;
 use serde::{Deserialize, Serialize};
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_node::feeds::{self, Expectation, SENDER_HEADER, ScheduleError};
+use waybill_node::lookup::LookupError;
 use waybill_protocol::error::Refusal;
 use waybill_tasks::spawn_blocking;
 
@@ -38,7 +39,7 @@ pub struct FeedCommand {
 pub enum FeedError {
     /// The operator has named a topic that this node does not know.
     #[error(transparent)]
-    UnknownTopic(#[from] UnknownTopic),
+    UnknownTopic(#[from] LookupError),
     /// The expectation is not a valid schedule.
     #[error(transparent)]
     Schedule(#[from] ScheduleError),
@@ -70,10 +71,10 @@ impl AdminCommand for FeedCommand {
         Some(with_fields(Change::new("topic", "feed", &self.topic), self, &["expects", "sender_header"]))
     }
 
-    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
+    fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<Self::Error> {
         Box::pin(async move {
             let ledgers = &broker.ledgers;
-            let topic = find_topic(&broker.naming, &self.topic)?;
+            let topic = find_topic(&session, &self.topic)?;
             let expects = self.expects.map(|it| Some(it).filter(|it| *it != Expectation::default()));
             expects.iter().flatten().try_for_each(|it| it.schedule().map(drop))?;
             if !ledgers.system().rules().know_acceptance() {

@@ -2,7 +2,7 @@
 
 use crate::dispatch::query::only_format;
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request, with_fields};
-use crate::operations::lookups::{InvalidOrganisation, UnknownTopic, find_topic, parse_organisation};
+use crate::operations::lookups::{InvalidOrganisation, find_topic, parse_organisation};
 use crate::reply::{Refused, Reply, json, text};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
@@ -13,6 +13,7 @@ use waybill_broker::broker::Broker;
 use waybill_ledger::global::StoreError;
 use waybill_node::holds::{self, Held, HoldError, Reach};
 use waybill_node::ledgers::Ledgers;
+use waybill_node::lookup::LookupError;
 use waybill_observe::detector::Signal;
 use waybill_protocol::text::plain;
 use waybill_tasks::spawn_blocking;
@@ -72,7 +73,7 @@ pub enum HoldCommand {
 pub enum HoldCommandError {
     /// The operator has named a topic that this node does not know.
     #[error(transparent)]
-    UnknownTopic(#[from] UnknownTopic),
+    UnknownTopic(#[from] LookupError),
     /// The partner's name is not a valid name for an organisation.
     #[error(transparent)]
     InvalidOrganisation(#[from] InvalidOrganisation),
@@ -107,7 +108,7 @@ async fn apply(broker: Arc<Broker>, session: Session, command: HoldCommand) -> R
     | HoldCommand::Release { topic, partner, reason }
     | HoldCommand::Revoke { topic, partner, reason }) = &command;
     let ledgers = &broker.ledgers;
-    let topic = find_topic(&broker.naming, topic)?.id;
+    let topic = find_topic(&session, topic)?.id;
     let partner = parse_organisation(partner)?;
     let by = &if session.is_operator() { "the HTTP port".into() } else { session.context.principal.to_string() };
     match &command {
@@ -177,8 +178,9 @@ fn as_text(rows: &[Row]) -> String {
         let _ = writeln!(out, "{}", columns.row([&topic, partner, paused, since, &plain(reason)]));
         for Reach { partition, last_offset, end_offset } in partitions {
             let has = last_offset.map_or("has pulled nothing".into(), |last| format!("has data up to offset {last}"));
-            let _ =
-                writeln!(out, "    partition {partition}: {partner} {has}; the next record gets offset {end_offset}");
+            let next = end_offset
+                .map_or("the next offset is not known here".into(), |end| format!("the next record gets offset {end}"));
+            let _ = writeln!(out, "    partition {partition}: {partner} {has}; {next}");
         }
     }
     out

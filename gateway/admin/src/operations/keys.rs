@@ -94,12 +94,22 @@ pub(super) async fn list(Call { broker, session, .. }: Call, List { user, all }:
     if all || user != own {
         session.cluster(AclOperation::Describe).map_err(Refused::denied)?;
     }
-    let _ = broker.ledgers.organisation_loaded().await;
+    // A node that has not caught up would list keys that are revoked, and leave out new ones.
+    broker.ledgers.organisation_loaded().await.map_err(|_| {
+        Refused(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "too few of the organisation's nodes answer: see `waybill status`".into(),
+        )
+    })?;
     let list = broker.ledgers.organisation().access_keys();
     let keys = list.keys.iter().filter(|(_, key)| all || key.user == user);
     let mut keys: Vec<_> =
         keys.map(|(id, it)| Listed { user: it.user.clone(), created_ms: it.created_ms, id: id.clone() }).collect();
     keys.sort();
+    let is_known = || user == own || broker.ledgers.organisation().users().iter().any(|(known, _)| known == user);
+    if keys.is_empty() && !all && !is_known() {
+        return Err(Refused::not_found(format!("there is no user {user:?} with a password or a key")));
+    }
     Ok(keys)
 }
 

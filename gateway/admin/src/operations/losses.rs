@@ -4,7 +4,8 @@
 
 use crate::dispatch::query::only_format;
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request};
-use crate::operations::lookups::UnknownTopic;
+use crate::missing_evidence::MissingEvidence;
+use crate::operations::lookups::find_topic;
 use crate::reply::{Refused, Reply, json, text};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
@@ -13,13 +14,16 @@ use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::organisation::AclOperation;
-use waybill_node::lookup;
+use waybill_node::lookup::LookupError;
 use waybill_node::reconcile::Reconciler;
 use waybill_node::reconcile::losses::{GiveUpError, Lack, Loss};
 use waybill_node::wanted::Origin;
 use waybill_protocol::error::Failure;
 use waybill_types::columns::{Column, Columns};
 use waybill_types::plural::{agreeing, count};
+
+/// The warning of a node whose list of losses may still grow.
+const STILL_CHECKING: &str = "the node is still checking its stores since its start, so more may turn out to be lost";
 
 /// Lists the batches that this node should have, and lacks.
 #[derive(Clone, Debug)]
@@ -49,7 +53,7 @@ pub struct GivingUp {
 pub enum GivingUpError {
     /// The operator has named a topic that this node does not know.
     #[error(transparent)]
-    UnknownTopic(#[from] UnknownTopic),
+    UnknownTopic(#[from] LookupError),
     /// This node has no connector, so it cannot tell which batches are lost.
     #[error("this node stores no payloads: ask one that does, or the organisation's connector, with --node")]
     NoPayloads,
@@ -91,20 +95,20 @@ impl AdminCommand for GivingUp {
         Some(Change::new("topic", "give-up-lost", &self.topic).with("without_partners", self.without_partners))
     }
 
-    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
-        Box::pin(apply(broker, self))
+    fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<Self::Error> {
+        Box::pin(apply(broker, session, self))
     }
 }
 
 async fn apply(
     broker: Arc<Broker>,
+    session: Session,
     GivingUp { topic: name, without_partners }: GivingUp,
 ) -> Result<String, GivingUpError> {
-    let found = lookup::current(&broker.naming, &name);
+    let found = find_topic(&session, &name);
     let reconciler = reconciler(&broker)?;
     // Clients have no names for schema topics, so look those up separately. Their batches can be lost too.
-    let topic = found.map(|found| found.topic.id).or_else(|| broker.naming.schema_topic_named(&name));
-    let topic = topic.ok_or_else(|| UnknownTopic(name.clone()))?;
+    let topic = found.map(|found| found.id).or_else(|error| broker.naming.schema_topic_named(&name).ok_or(error))?;
     let batches = reconciler.give_up(&broker.ledgers, topic, without_partners).await?;
     let mut said = match batches {
         0 => format!(
@@ -130,6 +134,9 @@ async fn apply(
             let _ = write!(said, "\n{} {advice}", count(left, "batch"));
         }
     }
+    if !reconciler.has_checked_stores() {
+        let _ = write!(said, "\n{STILL_CHECKING}");
+    }
     Ok(said)
 }
 
@@ -154,19 +161,22 @@ pub(super) async fn tell(call: Call) -> Reply {
             },
         })
     };
-    let losses = reconciler(&call.broker).map_err(Refused::not_found)?.losses();
+    let reconciler = reconciler(&call.broker).map_err(Refused::not_found)?;
+    let is_complete = reconciler.has_checked_stores();
+    let losses = reconciler.losses();
     let mut lost: Vec<_> = losses.into_iter().filter_map(describe).collect();
     lost.sort_by(|left, right| left.topic.cmp(&right.topic));
-    if is_json { json(&lost) } else { text(as_text(&lost)) }
+    let response = if is_json { json(&lost) } else { text(as_text(&lost, is_complete)) };
+    Ok(MissingEvidence(Vec::from_iter((!is_complete).then(|| STILL_CHECKING.into()))).attach(response?))
 }
 
 fn reconciler(broker: &Broker) -> Result<&Reconciler, GivingUpError> {
     broker.reconciler.as_deref().ok_or(GivingUpError::NoPayloads)
 }
 
-fn as_text(lost: &[Lost]) -> String {
+fn as_text(lost: &[Lost], is_complete: bool) -> String {
     if lost.is_empty() {
-        return "nothing is lost\n".into();
+        return if is_complete { "nothing is lost\n" } else { "no loss is known yet\n" }.into();
     }
     let columns = Columns([
         Column::left("TOPIC", 0).fitting(lost.iter().map(|lost| &lost.topic)),

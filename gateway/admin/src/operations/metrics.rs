@@ -176,24 +176,26 @@ fn unwritable(page: &mut Page, broker: &Broker) {
 fn backlogs(page: &mut Page, broker: &Broker) {
     let snapshot = broker.lag.snapshot();
     let now_ms = broker.ledgers.now_ms();
-    let mut metric = |name, label: &str, value: &dyn Fn(&Backlog) -> f64| {
+    let mut metric = |name, label: &str, value: &dyn Fn(&Backlog) -> Option<f64>| {
         let mut samples = page.metric(name);
         for backlog in &snapshot.backlogs {
             let reader = match &backlog.reader {
                 Reader::Partner(partner) => ("partner", partner.as_str()),
                 Reader::Group(group) => ("group", group.as_str()),
             };
-            if reader.0 == label {
-                samples.add(&[(label, &reader.1), ("topic", &backlog.topic_name)], value(backlog));
+            if let Some(value) = value(backlog).filter(|_| reader.0 == label) {
+                samples.add(&[(label, &reader.1), ("topic", &backlog.topic_name)], value);
             }
         }
     };
-    let records = |backlog: &Backlog| backlog.records as f64;
-    let age = |backlog: &Backlog| backlog.age(now_ms).as_secs_f64();
+    // A figure that is not known has no sample, since 0 would say that nothing waits.
+    let records = |backlog: &Backlog| (!backlog.is_unknown()).then_some(backlog.records as f64);
+    let age = |backlog: &Backlog| (!backlog.is_unknown()).then(|| backlog.age(now_ms).as_secs_f64());
     metric("waybill_partner_backlog_records", "partner", &records);
     metric("waybill_partner_backlog_seconds", "partner", &age);
     metric("waybill_group_lag_records", "group", &records);
     metric("waybill_group_lag_seconds", "group", &age);
+    metric("waybill_group_lag_unknown_partitions", "group", &|backlog| Some(backlog.unknown.len() as f64));
 }
 
 /// Adds the metrics of the event log, once that log has started.

@@ -216,7 +216,13 @@ impl<'a> Scope<'a> {
             change(self.ledgers, PartnerChange::Keep(dropped)).await?;
         }
         self.respond(Response::Accepted).await?;
-        Ok(format!("{} is accepted{}", self.name(), self.if_queued("; that takes effect when the network answers")))
+        let system = self.ledgers.system();
+        let named = self.topic.as_ref().and_then(|name| system.topic_of(&self.owner, name));
+        let is_ungranted = named.is_some_and(|topic| !topic.grants_anything(&self.ledgers.org, self.ledgers.now_ms()));
+        let ungranted =
+            if is_ungranted { format!(", but {} does not share it with us", self.owner) } else { String::new() };
+        let pending = self.if_queued("; that takes effect when the network answers");
+        Ok(format!("{} is accepted{ungranted}{pending}", self.name()))
     }
 
     async fn decline(self, drops: bool) -> Result<String, PartnerError> {

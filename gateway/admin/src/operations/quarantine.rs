@@ -4,6 +4,7 @@ use crate::dispatch::query::only_format;
 use crate::dispatch::{
     AdminCommand, Applying, Authorised, Call, Encoded, Format, Operation, Request, execute, with_fields,
 };
+use crate::missing_evidence::MissingEvidence;
 use crate::operations::lookups::{UnknownPartition, find_partition};
 use crate::reply::{Refused, Reply, check_not_withheld, json, text};
 use serde::{Deserialize, Serialize};
@@ -103,7 +104,7 @@ impl AdminCommand for Deciding {
 /// Submits the decisions, and returns a line for each batch. Fails if any batch stays quarantined.
 async fn decide(broker: Arc<Broker>, session: Session, wanted: Deciding) -> Result<String, DecidingError> {
     let Deciding { topic, partition, first, last, release, reason, .. } = wanted;
-    let partition = find_partition(&broker.naming, &topic, partition)?;
+    let partition = find_partition(&broker.ledgers, &session, &topic, partition)?;
     let ruling = if release { Ruling::Release } else { Ruling::Reject };
     let user = session.context.principal.logged_in();
     let decided = quarantine::decide(&broker.ledgers, &partition, first..=last, ruling, user, &reason).await?;
@@ -145,6 +146,7 @@ pub(super) async fn decide_as_named_user(mut call: Call) -> Reply {
     let user = signed_in.ok_or_else(|| Refused::conflict(format!("there is no user {user:?} with this password")))?;
     let context = Context::outside(Principal::User(user), address, "");
     let session = Session::new(broker.gate.clone(), context, Door::Http, format!("POST {}", Deciding::ROUTE.path));
+    call.session.check_unambiguous(&wanted.topic).map_err(Refused::denied)?;
     text(execute(&broker, &session, wanted).await.map_err(Refused::conflict)?)
 }
 
@@ -161,7 +163,7 @@ struct Quarantined {
 /// The quarantined batches of a topic.
 pub(super) async fn quarantined(call: Call) -> Reply {
     let ledgers = call.ledgers();
-    let topic = call.topic().unwrap_or_default();
+    let topic = call.topic()?.unwrap_or_default();
     let known = ledgers.consensus.global().topic(&topic);
     let known = known.ok_or_else(|| Refused::not_found(format!("there is no topic {topic}")))?;
     check_not_withheld(ledgers, &topic, None)?;
@@ -176,11 +178,9 @@ pub(super) async fn quarantined(call: Call) -> Reply {
             reason: batch.reason.clone(),
         }));
     }
-    if only_format(call.query()).map_err(Refused::bad_request)? {
-        json(&quarantined)
-    } else {
-        text(as_text(&quarantined))
-    }
+    let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
+    let response = if is_json { json(&quarantined) } else { text(as_text(&quarantined)) };
+    Ok(MissingEvidence::of_unfollowed(&ledgers.consensus, &known.topic).attach(response?))
 }
 
 fn as_text(quarantined: &[Quarantined]) -> String {

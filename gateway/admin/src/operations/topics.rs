@@ -14,6 +14,7 @@ use waybill_broker::access::Session;
 use waybill_broker::broker::Broker;
 use waybill_kafka::api::direct::{AdminChange, ChangeError, apply};
 use waybill_ledger::organisation::AclOperation;
+use waybill_node::lookup::Meant;
 use waybill_node::names::NamedTopic;
 use waybill_node::policy::NewTopic;
 use waybill_node::policy::settings::{TOPIC_SETTINGS, default_of, known_setting, no_effect};
@@ -86,6 +87,12 @@ pub struct Delete {
 pub struct Summary {
     /// The name by which the organisation's clients know the topic.
     pub topic: String,
+    /// The topic's full name, such as `acme.orders`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub full_name: String,
+    /// The topic's id, which a later topic of the same name does not share.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub id: String,
     /// The organisation that owns the topic.
     pub owner: String,
     /// `records` or `files`.
@@ -97,6 +104,9 @@ pub struct Summary {
     /// Whether the node cannot read the ledger, so that `stored_bytes` is too low.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unreadable: bool,
+    /// How many partitions `stored_bytes` leaves out, because this node does not follow them.
+    #[serde(default)]
+    pub partitions_elsewhere: usize,
     /// The organisations besides the owner that may read it.
     pub readers: Vec<String>,
     /// The organisations besides the owner that may write to the topic.
@@ -163,6 +173,9 @@ pub struct Created {
     pub is_new: bool,
     /// How many partitions a new one has.
     pub partition_count: Option<usize>,
+    /// How many replicas each partition of a new one has.
+    #[serde(default)]
+    pub replica_count: Option<usize>,
     /// The given settings that have no effect, each with the reason, as in the answer to [`Configure`].
     pub without_effect: BTreeMap<String, String>,
 }
@@ -254,6 +267,7 @@ pub(super) async fn describe(
     Call { broker, session, .. }: Call,
     Describe { topic }: Describe,
 ) -> Result<Description, Refused> {
+    session.check_unambiguous(&topic).map_err(refused)?;
     let named = session.topic(&topic, AclOperation::Describe).map_err(refused)?;
     if named.is_awaited() {
         return Err(Refused::not_found(format!("there is no topic '{topic}' yet: a client has only asked for it")));
@@ -272,14 +286,17 @@ async fn create(Authorised { broker, session, .. }: Authorised, asked: Create) -
         settings: settings.clone(),
         ..NewTopic::named(&topic)
     };
-    match apply(&broker, &session, AdminChange::CreateTopic(new)).await {
+    let created = apply(&broker, &session, AdminChange::CreateTopic(new)).await;
+    let found = session.look_up(&topic).into_iter().find_map(Meant::current);
+    match created {
         Ok(()) => Ok(Created {
             is_new: true,
-            partition_count: session.names().find(&topic).ok().map(|named| named.topic.partitions.len()),
+            partition_count: found.as_ref().map(|named| named.topic.partitions.len()),
+            replica_count: found.and_then(|named| named.topic.partitions.first().map(Vec::len)),
             without_effect: without_effect(&session, &topic, settings.into_iter().map(|(name, _)| name)),
         }),
         Err(error) if may_exist && error.refusal == Refusal::TopicExists => {
-            Ok(Created { is_new: false, partition_count: None, without_effect: BTreeMap::new() })
+            Ok(Created { is_new: false, partition_count: None, replica_count: None, without_effect: BTreeMap::new() })
         }
         Err(error) => Err(error),
     }
@@ -314,11 +331,14 @@ fn summary(Broker { ledgers, .. }: &Broker, NamedTopic { name, topic, .. }: &Nam
     let usage = Usage::of(ledgers, topic.ledgers());
     Summary {
         topic: name.clone(),
+        full_name: topic.full_name().to_string(),
+        id: topic.id.to_string(),
         owner: topic.owner.to_string(),
         content: if topic.has_files() { "files" } else { "records" }.into(),
         partition_count: topic.partitions.len(),
         stored_bytes: usage.stored_bytes,
         is_unreadable: usage.is_unreadable,
+        partitions_elsewhere: usage.partitions_elsewhere,
         readers: partners(PartnerOperation::Read),
         writers: partners(PartnerOperation::Write),
     }
@@ -372,7 +392,12 @@ fn settings(given: &[(String, String)]) -> Vec<Setting> {
     shown.collect()
 }
 
-fn without_effect(session: &Session, topic: &str, names: impl Iterator<Item = String>) -> BTreeMap<String, String> {
-    let Ok(named) = session.names().find(topic) else { return BTreeMap::new() };
-    names.filter_map(|name| no_effect(&named.topic.policy.settings, &name).map(|why| (name, why.into()))).collect()
+/// Returns those of a topic's settings that have no effect, each with the reason.
+pub(super) fn without_effect(
+    session: &Session,
+    topic: &str,
+    names: impl Iterator<Item = String>,
+) -> BTreeMap<String, String> {
+    let Ok(meant) = session.look_up(topic) else { return BTreeMap::new() };
+    names.filter_map(|name| no_effect(&meant.topic().policy.settings, &name).map(|why| (name, why.into()))).collect()
 }

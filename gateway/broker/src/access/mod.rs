@@ -18,6 +18,7 @@ mod acls;
 mod operating;
 pub mod rules;
 mod trail;
+mod typed_names;
 
 pub use acls::Acls;
 pub use operating::EvidenceTopic;
@@ -33,6 +34,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use tokio::time::Instant;
 use trail::Trail;
+use typed_names::TypedNames;
 use waybill_auth::Principal;
 use waybill_ledger::organisation::{AclOperation, NameTarget, ResourceKind};
 use waybill_node::acceptance;
@@ -112,13 +114,15 @@ pub struct Session {
     gate: Arc<Gate>,
     acls: Acls,
     trail: Trail,
+    /// What the request's names have turned out to mean, if a person has typed them.
+    typed_names: Option<Arc<TypedNames>>,
 }
 
 impl Session {
     /// Creates the session for one request, which the audit log calls `request`.
     pub fn new(gate: Arc<Gate>, context: Context, door: Door, request: impl Into<Cow<'static, str>>) -> Self {
         let acls = Acls::of(gate.clone(), &context.principal, context.address.ip());
-        let session = Session { context, gate, acls, trail: Trail::new(door, request.into()) };
+        let session = Session { context, gate, acls, trail: Trail::new(door, request.into()), typed_names: None };
         session.note_request();
         session
     }
@@ -178,6 +182,13 @@ impl Session {
 
     /// Resolves a topic name, and checks that the client may perform `operation` on it.
     pub fn topic(&self, name: &str, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
+        match &self.typed_names {
+            Some(typed_names) => self.typed_topic(typed_names, name, operation),
+            None => self.clients_topic(name, operation),
+        }
+    }
+
+    fn clients_topic(&self, name: &str, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
         let found = self.names().find_for(name, Use::from(operation));
         let may = match &found {
             Ok(topic) => self.acls.may_use(operation, topic),

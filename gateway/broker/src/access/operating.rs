@@ -8,8 +8,8 @@ use std::sync::Arc;
 use waybill_ledger::organisation::Verdict;
 use waybill_ledger::organisation::{AclOperation, ResourceKind};
 use waybill_ledger::state_machine::{Topic, described_by};
-use waybill_node::lookup;
-use waybill_node::names::QUOTED_MAX;
+use waybill_node::lookup::{LookupError, Meant};
+use waybill_node::names::{Naming, QUOTED_MAX};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::TopicId;
 
@@ -22,22 +22,31 @@ pub struct EvidenceTopic {
     pub topic: Arc<Topic>,
 }
 
+impl EvidenceTopic {
+    /// Gives a topic that a person has named the name by which clients know it, or last knew it.
+    pub fn of(naming: &Naming, meant: Meant) -> Self {
+        match meant {
+            Meant::Current(named) => EvidenceTopic { name: named.name, topic: named.topic },
+            Meant::Known(known) => {
+                let topic = naming.ledgers.system().topic(known.topic.id).cloned();
+                let topic = topic.unwrap_or_else(|| Arc::new(known.topic.clone()));
+                EvidenceTopic { name: naming.names().last_name_of(&topic), topic }
+            }
+        }
+    }
+}
+
 impl Session {
     /// Resolves a topic's name or id for a command that works on evidence, and checks `operation` against our own ACLs
     /// alone.
     ///
     /// This gives no access to any batch: [`disclose`](crate::exchange::disclose) decides on each batch separately.
     pub fn evidence_topic(&self, name: &str, operation: AclOperation) -> Result<Authorised<EvidenceTopic>, Failure> {
-        self.known_topic(name, operation)?;
         let unknown =
             || Failure::new(Refusal::UnknownTopicOrPartition, format!("there is no topic '{name:.QUOTED_MAX$}'"));
         // A schema topic is hidden here: clients get schemas only through the topic that they describe.
-        let known = lookup::ever(&self.gate.naming, name).filter(|known| described_by(&known.topic.name).is_none());
-        let known = known.ok_or_else(unknown)?;
-        let topic = self.gate.ledgers.system().topic(known.topic.id).cloned();
-        let topic = topic.unwrap_or_else(|| Arc::new(known.topic.clone()));
-        let current = lookup::current(&self.gate.naming, name).map(|current| current.name);
-        let name = current.unwrap_or_else(|| self.names().last_name_of(&topic));
+        let meant = self.permitted_topic(name, operation)?.filter(|meant| described_by(&meant.topic().name).is_none());
+        let EvidenceTopic { name, topic } = EvidenceTopic::of(&self.gate.naming, meant.ok_or_else(unknown)?);
         self.note_access(operation, &name);
         Ok(Authorised(EvidenceTopic { name, topic }))
     }
@@ -49,15 +58,23 @@ impl Session {
 
     /// Checks `operation` on the topic that the ledgers know by this name or id.
     pub fn known_topic(&self, name: &str, operation: AclOperation) -> Result<(), Failure> {
+        self.permitted_topic(name, operation).map(drop)
+    }
+
+    /// Checks `operation` on a name, and returns the topic that it means, if there is one.
+    fn permitted_topic(&self, name: &str, operation: AclOperation) -> Result<Option<Meant>, Failure> {
+        let meant = match self.look_up(name) {
+            Ok(meant) => Some(meant),
+            Err(LookupError::Unknown(_)) => None,
+            Err(LookupError::Ambiguous(ambiguity)) => return Err(self.refuse_ambiguity(&ambiguity)),
+        };
         let may = self.is_super_user()
-            || match lookup::current(&self.gate.naming, name) {
-                Some(topic) => self.acls.may_use(operation, &topic),
-                None => match lookup::ever(&self.gate.naming, name) {
-                    Some(known) => self.may_under_last_name(operation, &known.topic),
-                    None => self.acls.may(operation, ResourceKind::Topic, name),
-                },
+            || match &meant {
+                Some(Meant::Current(named)) => self.acls.may_use(operation, named),
+                Some(Meant::Known(known)) => self.may_under_last_name(operation, &known.topic),
+                None => self.acls.may(operation, ResourceKind::Topic, name),
             };
-        if may { Ok(()) } else { Err(self.denied(operation, ResourceKind::Topic, name)) }
+        if may { Ok(meant) } else { Err(self.denied(operation, ResourceKind::Topic, name)) }
     }
 
     /// Like [`Self::group`], with a reason in words.

@@ -8,6 +8,7 @@
 
 use super::Exchange;
 use super::deliver::{internal, may_fetch, servable, without_padding};
+use crate::spelling;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -164,6 +165,7 @@ pub async fn own_file(
 ) -> Result<Option<(Arc<BatchEntry>, Manifest)>, Refusal> {
     let offsets = version.map_or(0..=Offset::MAX, |offset| offset..=offset);
     let mut found = None;
+    let mut in_other_spelling = None;
     for page in own_batches::pages(&exchange.ledgers.consensus, ledger, offsets.clone()) {
         let mut entries = page.map_err(internal)?;
         entries.retain(|entry| {
@@ -176,14 +178,17 @@ pub async fn own_file(
             for (entry, copy) in some.iter().zip(own_copies(exchange, some, Instant::now() + timeout).await?) {
                 let manifest =
                     copy.and_then(|copy| copy.batch.as_single()).and_then(|it| Manifest::parse(&it.0, &it.1).ok());
-                if let Some(manifest) = manifest.filter(|manifest| name.is_none_or(|name| manifest.name == name)) {
+                let Some(manifest) = manifest else { continue };
+                if name.is_none_or(|name| manifest.name == name) {
                     found = Some((entry.clone(), manifest));
+                } else if name.is_some_and(|name| spelling::is_same(&manifest.name, name)) {
+                    in_other_spelling = Some((entry.clone(), manifest));
                 }
             }
         }
         tokio::task::yield_now().await;
     }
-    Ok(found)
+    Ok(found.or(in_other_spelling))
 }
 
 /// Returns a ledger's topic, if its owner lets us read it now and has placed no hold on our reads.

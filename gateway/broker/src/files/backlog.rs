@@ -62,6 +62,14 @@ impl Backlog {
         self.lanes.lock().get(sender).map(|lane| lane.failed.iter().copied().collect()).unwrap_or_default()
     }
 
+    /// The offsets that [`tried`](Self::tried) does not wait for, although they are not done.
+    pub(super) fn given_up_on(&self) -> Vec<Offset> {
+        let lanes = self.lanes.lock();
+        let of_lanes =
+            lanes.values().flat_map(|lane| lane.failed.iter().chain(lane.fresh.iter().filter(|_| lane.is_failing)));
+        Vec::from_iter(of_lanes.copied().collect::<BTreeSet<_>>())
+    }
+
     /// Waits until every offset before `end` has been attempted. It does not wait for a sender whose attempts are
     /// failing, unless that sender is `own`.
     pub(super) async fn tried(&self, end: Offset, own: &OrgId) {

@@ -3,6 +3,7 @@
 //! It is kept only in memory and rebuilt from the manifests at each start, so that no disk holds a name that sealing
 //! should hide or erasure should remove. The result does not depend on the order in which names become known.
 
+use crate::spelling;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -158,6 +159,23 @@ impl Catalogue {
 
     pub fn may_change(&self, org: &OrgId, version: &Version) -> bool {
         *org == version.sender || *org == self.owner
+    }
+
+    /// Returns, in their order, the ways in which stored names write a prefix.
+    pub fn spellings_of_prefix(&self, prefix: &str) -> Vec<String> {
+        let start = spelling::common_start(prefix);
+        let mut found = Vec::new();
+        let mut names = self.names.range((start.into(), 0)..);
+        while let Some(((name, _), _)) = names.next().filter(|((name, _), _)| name.starts_with(start)) {
+            if !spelling::begins_with(name, prefix) {
+                continue;
+            }
+            let mut starts = name.char_indices().map(|(end, _)| &name[..end]);
+            let spelt = starts.find(|it| spelling::is_same(it, prefix)).unwrap_or(name);
+            names = self.names.range((format!("{spelt}{}", char::MAX).into(), 0)..);
+            found.push(spelt.to_owned());
+        }
+        found
     }
 
     pub fn list(&self, Listing { prefix, delimiter, after, limit }: Listing) -> Page {

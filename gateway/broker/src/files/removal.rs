@@ -84,8 +84,8 @@ impl FileTopic {
         // Search the uploads first, so that an upload that completes between the two searches is found among the
         // versions.
         let (mut files, unknown_uploads) = Box::pin(self.uploads_of(name, sender)).await?;
-        let (versions, unknown) = Box::pin(self.versions_ever(name, sender)).await?;
-        files.extend(versions.iter().filter_map(|manifest| manifest.file()));
+        let (versions, unknown) = Box::pin(self.versions_ever(&|it| it == name, sender)).await?;
+        files.extend(versions.iter().filter_map(|(manifest, _)| manifest.file()));
         let erased = Erased { versions: files.len(), unknown: unknown + unknown_uploads };
         if files.is_empty() && erased.unknown == 0 {
             return self.guard(name, &Condition::None).await.and(Err(FileError::NoFile));
@@ -100,12 +100,12 @@ impl FileTopic {
         })
     }
 
-    /// The manifests with this name, oldest first, and how many others cannot be read now.
+    /// The manifests whose names fit, oldest first and with their names, and how many others cannot be read now.
     pub(super) async fn versions_ever(
         &self,
-        name: &str,
+        fits: &(dyn Fn(&str) -> bool + Sync),
         sender: Option<&OrgId>,
-    ) -> Result<(Vec<Arc<BatchEntry>>, usize), FileError> {
+    ) -> Result<(Vec<(Arc<BatchEntry>, String)>, usize), FileError> {
         let reader = self.log.reader()?;
         let mut found = Vec::new();
         let mut unknown = 0;
@@ -117,11 +117,11 @@ impl FileTopic {
                 // A partner never serves what was rejected.
                 let can_read =
                     entry.sender == *self.log.org() || sender.is_none() && entry.withheld != Some(Withheld::Rejected);
-                entry.is_manifest() && can_read && known.is_none_or(|known| *known.name == *name)
+                entry.is_manifest() && can_read && known.is_none_or(|known| fits(&known.name))
             });
             for (entry, manifest) in entries.iter().zip(self.log.manifests(&entries, SEARCH_TIMEOUT).await?) {
                 match manifest {
-                    Ok(manifest) if manifest.name == name => found.push(entry.clone()),
+                    Ok(manifest) if fits(&manifest.name) => found.push((entry.clone(), manifest.name)),
                     Ok(_) | Err(FileError::NoFile | FileError::Mismatch) => {}
                     Err(_) => unknown += 1,
                 }

@@ -4,7 +4,8 @@
 use super::log::{AT_ONCE, FileTopicState};
 use super::{Delivery, File, FileError, Files, Listed, Listing, Page, TIMEOUT, delivery};
 use crate::access::Session;
-use std::collections::BTreeMap;
+use crate::spelling;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 use waybill_ledger::partition::{BatchEntry, Withheld};
@@ -86,6 +87,66 @@ impl FileTopic {
         Ok(self.log.catalogue.read().list(listing))
     }
 
+    /// Like [`list`](Self::list), for a prefix that a person has typed, which matches in any [`spelling`].
+    pub async fn list_as_typed(&self, listing: Listing<'_>) -> Result<Page, FileError> {
+        let Listing { prefix, delimiter, .. } = listing;
+        if prefix.is_ascii() {
+            return self.list(listing).await;
+        }
+        self.allow(PartnerOperation::Read)?;
+        self.log.settle().await?;
+        let catalogue = self.log.catalogue.read();
+        let mut page = Page::default();
+        for spelt in catalogue.spellings_of_prefix(prefix) {
+            let limit = listing.limit - page.files.len() - page.folders.len();
+            let more = catalogue.list(Listing { prefix: &spelt, delimiter, after: listing.after, limit });
+            page.files.extend(more.files);
+            page.folders.extend(more.folders);
+            if more.next.is_some() {
+                let last_file = page.files.last().map(|file| file.name.to_string());
+                page.next = last_file.max(page.folders.last().cloned());
+                break;
+            }
+        }
+        Ok(page)
+    }
+
+    /// Returns the stored name that a person means. That is the typed name if any file has had exactly its bytes, or
+    /// if none has had it in any [`spelling`]. Authorised like [`current`](Self::current).
+    pub async fn name_as_stored(&self, typed: &str) -> Result<String, FileError> {
+        if typed.is_ascii() {
+            return Ok(typed.to_owned());
+        }
+        let sender = self.visible_sender()?;
+        self.log.settle().await?;
+        if self.log.catalogue.read().of_name(typed).next().is_some() {
+            return Ok(typed.to_owned());
+        }
+        let (versions, _) = Box::pin(self.versions_ever(&|name| spelling::is_same(name, typed), sender)).await?;
+        let mut names: BTreeSet<_> = versions.into_iter().map(|(_, name)| name).collect();
+        if names.len() > 1 && !names.contains(typed) {
+            return Err(FileError::Invalid(format!(
+                "{} files have this name, with their accents composed in different ways: copy the name of one from \
+                 `waybill file ls --versions`",
+                names.len()
+            )));
+        }
+        Ok(names.take(typed).or_else(|| names.pop_first()).unwrap_or_else(|| typed.to_owned()))
+    }
+
+    /// Counts the files that listings and searches by name leave out, because their manifests cannot be read now. With
+    /// `replacing`, only those count that could be newer versions of that file.
+    pub fn count_unread(&self, replacing: Option<&BatchEntry>) -> Result<usize, FileError> {
+        let owner = self.log.partition()?.topic.owner.clone();
+        let may_replace = |entry: &BatchEntry, file: &BatchEntry| {
+            entry.base_offset > file.base_offset && (entry.sender == file.sender || entry.sender == owner)
+        };
+        let mut unread = self.log.entries(&self.log.unread.given_up_on())?;
+        // A quarantined or dropped file would not be listed anyway.
+        unread.retain(|entry| entry.withheld.is_none() && entry.dropped.is_none());
+        Ok(unread.iter().filter(|entry| replacing.is_none_or(|file| may_replace(entry, file))).count())
+    }
+
     /// Who has a file of a listing. See [`File::deliveries`].
     pub fn deliveries(&self, listed: &Listed) -> Result<BTreeMap<OrgId, Delivery>, FileError> {
         delivery::deliveries(&self.log, &self.allow(PartnerOperation::Read)?, listed.offset, &listed.sender)
@@ -111,8 +172,9 @@ impl FileTopic {
     pub async fn latest(&self, name: &str) -> Result<File, FileError> {
         match self.current(name).await {
             Err(FileError::NoFile) => {
-                let (versions, _) = self.versions_ever(name, self.visible_sender()?).await?;
-                self.version(versions.last().ok_or(FileError::NoFile)?.base_offset).await
+                let (versions, _) = self.versions_ever(&|it| it == name, self.visible_sender()?).await?;
+                let (manifest, _) = versions.last().ok_or(FileError::NoFile)?;
+                self.version(manifest.base_offset).await
             }
             found => found,
         }

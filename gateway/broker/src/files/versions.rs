@@ -3,6 +3,7 @@
 
 use super::log::AT_ONCE;
 use super::{File, FileError, FileTopic};
+use crate::spelling;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -21,7 +22,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Which versions to list.
 #[derive(Clone, Copy, Debug)]
 pub struct Search<'a> {
-    /// Only versions whose names begin with this prefix are listed.
+    /// Only versions whose names begin with this prefix, in any [`spelling`], are listed.
     pub prefix: &'a str,
     /// The first offset to look at.
     pub from: Offset,
@@ -94,7 +95,7 @@ impl FileTopic {
     pub async fn version_of(&self, name: &str, offset: Offset) -> Result<File, FileError> {
         self.settle().await?;
         match self.version(offset).await {
-            Ok(file) if file.manifest.name == name => Ok(file),
+            Ok(file) if spelling::is_same(&file.manifest.name, name) => Ok(file),
             Ok(_) | Err(FileError::NoFile) => Err(FileError::Invalid(format!(
                 "this name has no version {offset}, or it has expired or was erased: see `waybill file ls --versions`"
             ))),
@@ -148,7 +149,7 @@ impl FileTopic {
         let mut files = Vec::new();
         for (entry, manifest) in entries.into_iter().zip(manifests) {
             match manifest {
-                Ok(manifest) if manifest.name.starts_with(prefix) => {
+                Ok(manifest) if spelling::begins_with(&manifest.name, prefix) => {
                     files.push(Some(File::new(self.clone(), entry, manifest)))
                 }
                 Ok(_) | Err(FileError::NoFile | FileError::Mismatch) => {}
@@ -167,7 +168,7 @@ impl FileTopic {
         }
         let catalogue = self.log.catalogue.read();
         let known = entry.file().and_then(|file| catalogue.get(file)?.named.as_ref());
-        known.is_none_or(|known| known.name.starts_with(prefix))
+        known.is_none_or(|known| spelling::begins_with(&known.name, prefix))
     }
 }
 

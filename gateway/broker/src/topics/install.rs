@@ -5,7 +5,7 @@ use crate::topics::Topics;
 use bytes::Bytes;
 use tokio::time::Instant;
 use waybill_ledger::state_machine::{MODULE_BYTES_PER_ORGANISATION_MAX, Ordering, Topic, check_topic_name, conditions};
-use waybill_node::lookup;
+use waybill_node::lookup::{self, Meant};
 use waybill_node::registry::{self, order_at_home};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_sandbox::{Hook, Module};
@@ -32,7 +32,8 @@ pub async fn install(
     let loaded = Module::load(Runtime::default(), &module).map_err(|error| invalid(error.explain(&module)))?;
     let binding = Binding { name: name.clone(), module: loaded.hash(), runtime: loaded.runtime() };
     let own = |name: &String| {
-        let found = lookup::current(&topics.naming, name).filter(|found| found.topic.owner == ledgers.org);
+        let found = lookup::resolve(&topics.naming, name).into_iter().find_map(Meant::current);
+        let found = found.filter(|found| found.topic.owner == ledgers.org);
         found.ok_or_else(|| invalid(format!("{} owns no topic {name}: create it first, or ask its owner", ledgers.org)))
     };
     let bound = bind.iter().map(own).collect::<Result<Vec<_>, _>>()?;

@@ -47,6 +47,7 @@ use unsent::Unsent;
 use watcher::Watcher;
 use waybill_broker::broker::Broker;
 use waybill_broker::files::{Event, FileError, FileTopic, SourceView, Upload};
+use waybill_broker::spelling;
 use waybill_ledger::findings::Check;
 use waybill_tasks::Tasks;
 use waybill_types::Offset;
@@ -210,7 +211,7 @@ impl SourceView for Source {
     }
 
     fn unsent(&self, prefix: &str, after: &str, limit: usize) -> Vec<(String, Event)> {
-        let is_wanted = |name: &str| name.starts_with(prefix) && name > after;
+        let is_wanted = |name: &str| spelling::begins_with(name, prefix) && name > after;
         let mut events: BTreeMap<_, _> = self.unsent.lock().events(is_wanted).collect();
         events.extend(self.left_out.lock().events.iter().filter(|(name, _)| is_wanted(name)).cloned());
         events.into_iter().take(limit).collect()

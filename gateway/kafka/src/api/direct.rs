@@ -6,7 +6,7 @@
 mod positions;
 pub mod records;
 
-pub use positions::{InvalidPosition, Located, Position};
+pub use positions::{Adjustment, InvalidPosition, Located, Position};
 
 use super::create_acls::TIMEOUT;
 use super::{
@@ -23,6 +23,7 @@ use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartiti
 use kafka_protocol::messages::{
     AlterUserScramCredentialsRequest, DeleteGroupsRequest, GroupId, OffsetCommitRequest, TopicName,
 };
+use std::collections::BTreeMap;
 use tokio::time::Instant;
 use waybill_auth::salt_anew;
 use waybill_broker::access::Session;
@@ -37,7 +38,7 @@ use waybill_node::policy::NewTopic;
 use waybill_observe::detector::Signal;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::{BoxFuture, blocking};
-use waybill_types::LedgerId;
+use waybill_types::{LedgerId, Offset};
 
 /// A change that one of Kafka's tools would ask for. The first field names what is changed.
 pub enum AdminChange {
@@ -69,6 +70,10 @@ pub struct OffsetReset {
     pub partition: Option<i32>,
     /// Where the group is to continue.
     pub to: Position,
+    /// An offset for each of some partitions. If there are any, they replace `partition` and `to`.
+    pub offsets: BTreeMap<i32, Offset>,
+    /// Whether the group must be a share group, and is created as one if it does not exist.
+    pub is_share_group: bool,
 }
 
 /// Why a change was not made.
@@ -169,16 +174,31 @@ async fn reset_offsets(
     reset: OffsetReset,
     is_applied: bool,
 ) -> Result<Vec<Located>, Failure> {
-    let OffsetReset { group, topic, partition: only, to } = reset;
+    let OffsetReset { group, topic, partition: only, to, offsets, is_share_group } = reset;
     session.known_group(&group, AclOperation::Read)?;
     let named = session.topic(&topic, AclOperation::Read)?;
-    let located = positions::locate(broker, session, &named, only.as_slice(), to, Isolation::ReadUncommitted).await?;
+    let was_share_group = broker.groups.is_share_group(&group);
+    if is_share_group && !was_share_group && broker.groups.ledger().groups().contains(&group) {
+        let reason = format!("{group} is a consumer group: delete it, or give the share group another name");
+        return Err(Failure::new(Refusal::InvalidRequest, reason));
+    }
+    let isolation = Isolation::ReadUncommitted;
+    let mut located = Vec::new();
+    if offsets.is_empty() {
+        located = positions::locate(broker, session, &named, only.as_slice(), to, isolation).await?;
+        positions::check_not_unix_time(to, &located, broker.ledgers.now_ms())?;
+    }
+    for (partition, offset) in offsets {
+        located.extend(
+            positions::locate(broker, session, &named, &[partition], Position::Offset(offset), isolation).await?,
+        );
+    }
     if !is_applied {
         return Ok(located);
     }
     let change = Change::new("group", "reset-offsets", &group).with("topic", topic.clone()).with("partition", only);
     let begun = session.begin(change.with("offsets", Vec::from_iter(located.iter().map(|it| it.offset))));
-    if broker.groups.is_share_group(&group) {
+    if is_share_group || was_share_group {
         let group = session.group(&GroupId(group.into()), AclOperation::Read)?;
         let starts = located.iter().map(|it| (LedgerId::new(named.topic.id, it.partition as u32), it.offset));
         let reset = broker.groups.reset_shares(&group, starts.collect()).await;

@@ -59,8 +59,8 @@ pub struct Reach {
     pub partition: u32,
     /// The highest offset that the partner was served or has signed for. It may have skipped lower offsets.
     pub last_offset: Option<Offset>,
-    /// The offset that the partition's next record gets.
-    pub end_offset: Offset,
+    /// The offset that the partition's next record gets, or `None` if this node does not follow it.
+    pub end_offset: Option<Offset>,
 }
 
 /// The holds that our organisation has placed and those placed on it, newest first.
@@ -88,7 +88,7 @@ pub fn reach(ledgers: &Ledgers, topic: &Topic, partner: &OrgId) -> Result<Vec<Re
     let node = &ledgers.consensus;
     let of_partition = |ledger: LedgerId| {
         let last_offset = node.global().last_obtained(ledger, partner)?;
-        let end_offset = node.replica(ledger).map_or(0, |replica| replica.reader.log_end_offset());
+        let end_offset = node.replica(ledger).map(|replica| replica.reader.log_end_offset());
         Ok(Reach { partition: ledger.partition, last_offset, end_offset })
     };
     topic.ledgers().map(of_partition).collect()

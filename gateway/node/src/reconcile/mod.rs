@@ -133,6 +133,8 @@ pub struct Reconciler {
     counted_by: Instant,
     /// Whether the node has learned since its start what sinks and receipt archives have yet to write.
     knows_sinks: AtomicBool,
+    /// Whether the scrub has compared the ledgers with the stores since the start.
+    has_checked_stores: AtomicBool,
     /// Held while a note of kept files changes, because the scrub changes those notes too.
     noting_kept: Mutex<()>,
     disposing: Semaphore,
@@ -224,6 +226,7 @@ impl Reconciler {
             partitions: Mutex::default(),
             hurry: watch::Sender::new(()),
             pulling: Turns::default(),
+            has_checked_stores: AtomicBool::new(false),
             is_counted: watch::Sender::new(false),
             counted_by: Instant::now() + counting::FIRST_COUNT_AWAITED,
             knows_sinks: AtomicBool::new(false),

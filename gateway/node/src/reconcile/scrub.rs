@@ -11,6 +11,7 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_connector::Decided;
@@ -37,6 +38,13 @@ impl Pace {
     }
 }
 
+impl Reconciler {
+    /// Whether the stores have been checked since the start. Until then, [`losses`](Self::losses) may lack some.
+    pub fn has_checked_stores(&self) -> bool {
+        self.has_checked_stores.load(Ordering::Relaxed)
+    }
+}
+
 pub(super) async fn run(reconciler: Arc<Reconciler>) {
     sleep(FIRST_AFTER).await;
     // The first pass checks only the stores' indexes. They show what a restored backup lacks, long before all payloads
@@ -49,6 +57,7 @@ pub(super) async fn run(reconciler: Arc<Reconciler>) {
         if let Err(error) = &pass {
             tracing::warn!(%error, "the scrub of the stores has failed, and will begin again");
         }
+        reconciler.has_checked_stores.fetch_or(pass.is_ok(), Ordering::Relaxed);
         match pass {
             Ok(()) if !reads => reads = true,
             Ok(()) => sleep(EVERY).await,

@@ -14,7 +14,8 @@
 mod position;
 mod tracker;
 
-use std::collections::BTreeMap;
+use position::Measured;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -54,7 +55,7 @@ pub struct Snapshot {
 pub enum Reader {
     /// An organisation that may read a topic which ours owns or writes to.
     Partner(OrgId),
-    /// A group of our organisation. Only the partitions in which it has a position count.
+    /// A group of our organisation. Only the topics in which it has a position count.
     Group(String),
 }
 
@@ -67,12 +68,14 @@ pub struct Backlog {
     pub topic: TopicId,
     /// The name by which our clients know the topic.
     pub topic_name: String,
-    /// The sum over all partitions.
+    /// The sum over the partitions whose backlog is known.
     pub records: u64,
     /// When the oldest of these records was sequenced, in milliseconds since 1970.
     pub oldest_ms: Option<u64>,
-    /// The backlog of each partition, sorted by index.
+    /// The backlog of each partition for which it is known, sorted by index.
     pub partitions: Vec<PartitionBacklog>,
+    /// The other partitions, by index. `records` and `oldest_ms` leave them out.
+    pub unknown: BTreeMap<u32, Unknown>,
     /// Recent values of `records`, oldest first. Each value holds until the next. The history is lost when the node
     /// restarts.
     pub history: Vec<Sample>,
@@ -92,6 +95,21 @@ pub struct PartitionBacklog {
     pub records: u64,
     /// When the record at `next` was sequenced, in milliseconds since 1970.
     pub oldest_ms: Option<u64>,
+}
+
+/// Why a group's backlog in a partition is not known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unknown {
+    /// The partition has records, and the group has no position in it. Whether they wait depends on the consumers'
+    /// `auto.offset.reset`, which the node does not learn.
+    NoPosition {
+        /// The high watermark.
+        end: Offset,
+        /// The backlog if the group reads the partition from its start.
+        records_max: u64,
+    },
+    /// This node does not follow the partition.
+    NotHere,
 }
 
 /// The size of a backlog at one time.
@@ -129,21 +147,30 @@ pub fn of_group(ledgers: &Ledgers, ledger: LedgerId, position: &SharePosition) -
 }
 
 /// A group's backlogs as of now, and not of the last [`Snapshot`]. They have no history. Reads from the disk.
-pub fn measure_group(naming: &Naming, group: &str) -> Result<Vec<Arc<Backlog>>, StoreError> {
+///
+/// They cover the topics in which the group has a position, and the topics `assigned` to its members.
+pub fn measure_group(
+    naming: &Naming,
+    group: &str,
+    assigned: impl IntoIterator<Item = TopicId>,
+) -> Result<Vec<Arc<Backlog>>, StoreError> {
     let ledgers = &naming.ledgers;
-    let mut backlogs = BTreeMap::new();
-    for (ledger, position) in ledgers.organisation().positions(group).into_iter().filter(|(_, it)| it.next >= 0) {
-        let Some(replica) = ledgers.consensus.replica(ledger) else { continue };
-        let new = || Backlog::new(Reader::Group(group.to_owned()), ledger.topic);
-        let measured = position::of_group(&replica.reader, &position)?;
-        backlogs.entry(ledger.topic).or_insert_with(new).set_partition(ledger.partition, Some(measured));
-    }
-    let summed = backlogs.into_values().map(|mut backlog: Backlog| {
-        backlog.topic_name = naming.name_of(backlog.topic);
+    let system = ledgers.system();
+    let positions = ledgers.organisation().positions(group).into_iter();
+    let positions: BTreeMap<_, _> = positions.filter(|(_, position)| position.next >= 0).collect();
+    let topics: BTreeSet<_> = positions.keys().map(|ledger| ledger.topic).chain(assigned).collect();
+    let mut backlogs = Vec::new();
+    for topic in topics.into_iter().filter_map(|id| system.topic(id)) {
+        let mut backlog = Backlog::new(Reader::Group(group.to_owned()), topic.id);
+        for ledger in topic.ledgers() {
+            let measured = position::of_group_in(&ledgers.consensus, ledger, positions.get(&ledger))?;
+            backlog.set_partition(ledger.partition, Some(measured));
+        }
+        backlog.topic_name = naming.name_of(topic.id);
         backlog.sum_up(ledgers.now_ms());
-        Arc::new(backlog)
-    });
-    Ok(summed.collect())
+        backlogs.push(Arc::new(backlog));
+    }
+    Ok(backlogs)
 }
 
 impl Lag {
@@ -189,8 +216,14 @@ impl Backlog {
             records: 0,
             oldest_ms: None,
             partitions: Vec::new(),
+            unknown: BTreeMap::new(),
             history: Vec::new(),
         }
+    }
+
+    /// Whether `records` says nothing, because it is zero only by leaving partitions out.
+    pub fn is_unknown(&self) -> bool {
+        self.records == 0 && !self.unknown.is_empty()
     }
 
     /// How long the oldest record has been waiting; zero if there is none.
@@ -222,8 +255,22 @@ impl Backlog {
         self.partitions.get(self.partitions.binary_search_by_key(&index, |known| known.partition).ok()?)
     }
 
+    fn measured(&self, index: u32) -> Option<Measured> {
+        let known = self.partition(index).copied().map(Measured::Known);
+        known.or_else(|| self.unknown.get(&index).copied().map(Measured::Unknown))
+    }
+
     /// Replaces or removes a partition. [`Self::sum_up`] must follow.
-    fn set_partition(&mut self, index: u32, backlog: Option<PartitionBacklog>) {
+    fn set_partition(&mut self, index: u32, measured: Option<Measured>) {
+        self.unknown.remove(&index);
+        let backlog = match measured {
+            Some(Measured::Known(backlog)) => Some(backlog),
+            Some(Measured::Unknown(why)) => {
+                self.unknown.insert(index, why);
+                None
+            }
+            None => None,
+        };
         let range = match self.partitions.binary_search_by_key(&index, |known| known.partition) {
             Ok(at) => at..at + 1,
             Err(at) => at..at,
@@ -259,7 +306,7 @@ mod tests {
     fn set(backlog: &mut Backlog, partition: u32, records: u64, oldest_ms: u64, now_ms: u64) {
         let oldest_ms = (records > 0).then_some(oldest_ms);
         let lacking = PartitionBacklog { partition, next: 0, end: records as i64, records, oldest_ms };
-        backlog.set_partition(partition, Some(lacking));
+        backlog.set_partition(partition, Some(Measured::Known(lacking)));
         backlog.sum_up(now_ms);
     }
 
@@ -295,7 +342,7 @@ mod tests {
                 let end = 1_000_000 + second * written_per_second;
                 let lacking =
                     PartitionBacklog { partition: 0, next, end, records: end.abs_diff(next), oldest_ms: Some(0) };
-                backlog.set_partition(0, Some(lacking));
+                backlog.set_partition(0, Some(Measured::Known(lacking)));
                 backlog.sum_up(second as u64 * 1_000);
             }
             backlog.trend(1_800_000)

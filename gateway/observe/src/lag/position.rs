@@ -1,18 +1,25 @@
 //! This module finds the first record that a reader lacks in one partition.
 
-use super::PartitionBacklog;
+use super::{PartitionBacklog, Unknown};
 use waybill_consensus::node::Node;
 use waybill_ledger::global::StoreError;
 use waybill_ledger::organisation::SharePosition;
 use waybill_ledger::partition::{BatchEntry, Reader, Withheld};
 use waybill_ledger::state_machine::FetchDenied;
-use waybill_types::{Offset, OrgId};
+use waybill_types::{LedgerId, Offset, OrgId};
 
 /// After passing this many batches that the reader does not need, a search jumps to this many offsets before the end.
 /// That bounds the work for a partner that writes nearly everything itself, at the price of missing another sender's
 /// batch in between.
 const PASSED_MAX: usize = 4096;
 const ENTRIES_PER_LOOKUP: usize = 256;
+
+/// What is known of one reader's backlog in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Measured {
+    Known(PartitionBacklog),
+    Unknown(Unknown),
+}
 
 /// Measures the backlog that a partner has not signed for. The partner is already known to need nothing before `from`.
 pub(super) fn of_partner(
@@ -28,6 +35,23 @@ pub(super) fn of_partner(
         Ok(entry.sender != *partner
             && !matches!(reader.may_fetch(partner, entry, now_ms), Err(FetchDenied::Because(_)))
             && !reader.failed_checks(entry.base_offset)?.contains_key(partner))
+    })
+}
+
+/// Measures a group's backlog in a partition in which it may have no position. A partition without records has no
+/// backlog, wherever the group will begin.
+pub(super) fn of_group_in(
+    node: &Node,
+    ledger: LedgerId,
+    position: Option<&SharePosition>,
+) -> Result<Measured, StoreError> {
+    let Some(replica) = node.replica(ledger) else { return Ok(Measured::Unknown(Unknown::NotHere)) };
+    if let Some(position) = position {
+        return of_group(&replica.reader, position).map(Measured::Known);
+    }
+    Ok(match first_needed(&replica.reader, 0, |entry| Ok(!entry.is_hidden()))? {
+        empty @ PartitionBacklog { records: 0, .. } => Measured::Known(empty),
+        PartitionBacklog { end, records, .. } => Measured::Unknown(Unknown::NoPosition { end, records_max: records }),
     })
 }
 

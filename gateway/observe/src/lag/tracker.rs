@@ -1,6 +1,7 @@
 //! This module decides which partitions have to be measured again, and caches the backlogs of all others.
 
-use super::{Backlog, PartitionBacklog, Reader, Snapshot, position};
+use super::position::{self, Measured};
+use super::{Backlog, Reader, Snapshot};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use waybill_consensus::node::Movements;
@@ -21,6 +22,8 @@ pub(super) struct Tracker {
     /// blocks.
     due: BTreeSet<LedgerId>,
     commits: Commits,
+    /// The groups that have committed in any partition of each topic.
+    groups: HashMap<TopicId, BTreeSet<String>>,
     /// The index of the organisation's ledger at which `commits` was read.
     commits_index: Option<u64>,
     backlogs: HashMap<TopicId, BTreeMap<Reader, Arc<Backlog>>>,
@@ -34,6 +37,7 @@ impl Tracker {
             movements,
             due: BTreeSet::new(),
             commits: Commits::default(),
+            groups: HashMap::default(),
             commits_index: None,
             backlogs: HashMap::default(),
         }
@@ -71,7 +75,7 @@ impl Tracker {
         })
     }
 
-    /// The partitions whose committed offsets differ from those of the last update.
+    /// The partitions whose committed offsets, or whose topics' groups, differ from those of the last update.
     fn newly_committed(&mut self) -> Vec<LedgerId> {
         let ledgers = &self.naming.ledgers;
         let index = self.applied_index();
@@ -79,25 +83,37 @@ impl Tracker {
             return Vec::new();
         }
         let before = std::mem::take(&mut self.commits);
+        let groups_before = std::mem::take(&mut self.groups);
         for group in ledgers.organisation().groups() {
             let positions = ledgers.organisation().positions(&group).into_iter();
             for (ledger, position) in positions.filter(|(_, position)| position.next >= 0) {
                 self.commits.entry(ledger).or_default().insert(group.clone(), position);
+                self.groups.entry(ledger.topic).or_default().insert(group.clone());
             }
         }
         let differs = |ledger: &&LedgerId| before.get(*ledger) != self.commits.get(*ledger);
-        before.keys().chain(self.commits.keys()).filter(differs).copied().collect()
+        let committed = before.keys().chain(self.commits.keys()).filter(differs).copied();
+        let system = ledgers.system();
+        let regrouped = groups_before.keys().chain(self.groups.keys());
+        let regrouped = regrouped.filter(|topic| groups_before.get(*topic) != self.groups.get(*topic));
+        committed.chain(regrouped.filter_map(|id| system.topic(*id)).flat_map(|topic| topic.ledgers())).collect()
     }
 
-    /// What each reader lacks of a partition. One that is deleted, or not kept here, has no readers.
-    fn measure(&mut self, ledger: LedgerId) -> Result<BTreeMap<Reader, PartitionBacklog>, StoreError> {
+    /// What each reader lacks of a partition. One that is deleted has no readers.
+    fn measure(&mut self, ledger: LedgerId) -> Result<BTreeMap<Reader, Measured>, StoreError> {
         let ledgers = &self.naming.ledgers;
         let node = &ledgers.consensus;
         let system = ledgers.system();
         let mut measured = BTreeMap::new();
-        let (Some(topic), Some(replica)) = (system.topic(ledger.topic), node.replica(ledger)) else {
-            return Ok(measured);
-        };
+        let Some(topic) = system.topic(ledger.topic) else { return Ok(measured) };
+        // A group keeps its offsets in a topic that is no longer shared with us, and nothing waits for it there.
+        let may_read = topic.allows(&ledgers.org, PartnerOperation::Read, ledgers.now_ms());
+        let replica = node.replica(ledger);
+        for group in self.groups.get(&topic.id).into_iter().flatten().filter(|_| may_read || replica.is_some()) {
+            let committed = self.commits.get(&ledger).and_then(|commits| commits.get(group));
+            measured.insert(Reader::Group(group.clone()), position::of_group_in(node, ledger, committed)?);
+        }
+        let Some(replica) = replica else { return Ok(measured) };
         // Read this before the lookups, so that receipts which arrive during them are not missed.
         let is_anchored = node.global().whole_height(ledger) >= replica.upkeep.progress().borrow().stable;
         for partner in partners(&system, topic, &ledgers.org, ledgers.now_ms()) {
@@ -108,23 +124,20 @@ impl Tracker {
             if backlog.records > 0 && !is_anchored {
                 self.due.insert(ledger);
             }
-            measured.insert(reader, backlog);
-        }
-        for (group, committed) in self.commits.get(&ledger).into_iter().flatten() {
-            measured.insert(Reader::Group(group.clone()), position::of_group(&replica.reader, committed)?);
+            measured.insert(reader, Measured::Known(backlog));
         }
         Ok(measured)
     }
 
     /// Stores a partition's backlogs. Returns whether any has changed.
-    fn replace(&mut self, ledger: LedgerId, measured: BTreeMap<Reader, PartitionBacklog>) -> bool {
+    fn replace(&mut self, ledger: LedgerId, measured: BTreeMap<Reader, Measured>) -> bool {
         let readers = self.backlogs.entry(ledger.topic).or_default();
         for reader in measured.keys() {
             readers.entry(reader.clone()).or_insert_with(|| Arc::new(Backlog::new(reader.clone(), ledger.topic)));
         }
         let mut has_changed = false;
         for (reader, backlog) in readers {
-            if backlog.partition(ledger.partition) != measured.get(reader) {
+            if backlog.measured(ledger.partition) != measured.get(reader).copied() {
                 Arc::make_mut(backlog).set_partition(ledger.partition, measured.get(reader).copied());
                 has_changed = true;
             }
@@ -136,7 +149,7 @@ impl Tracker {
     fn sum_up(&mut self, id: TopicId, has_changed: bool) -> bool {
         let ledgers = &self.naming.ledgers;
         let mut readers = self.backlogs.remove(&id).unwrap_or_default();
-        readers.retain(|_, backlog| !backlog.partitions.is_empty());
+        readers.retain(|_, backlog| !backlog.partitions.is_empty() || !backlog.unknown.is_empty());
         let Some(topic) = ledgers.system().topic(id).filter(|_| !readers.is_empty()).cloned() else {
             return has_changed || !readers.is_empty();
         };

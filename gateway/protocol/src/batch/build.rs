@@ -47,24 +47,39 @@ impl Builder {
     /// Appends a record whose headers are text.
     #[must_use]
     pub fn record_with_headers(
-        mut self,
+        self,
         timestamp_ms: i64,
         key: Option<&[u8]>,
         value: Option<&[u8]>,
         headers: &[(&str, String)],
     ) -> Self {
+        let headers = headers.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())));
+        self.record_with_any_headers(timestamp_ms, key, value, headers)
+    }
+
+    /// Appends a record whose headers may be binary, or have no value.
+    #[must_use]
+    pub fn record_with_any_headers<'a>(
+        mut self,
+        timestamp_ms: i64,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        headers: impl ExactSizeIterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+    ) -> Self {
+        let put_nullable = |body: &mut BytesMut, part: Option<&[u8]>| {
+            put_varlong(body, part.map_or(-1, |bytes| bytes.len() as i64));
+            body.put_slice(part.unwrap_or_default());
+        };
         let mut body = BytesMut::new();
         body.put_u8(0);
         put_varlong(&mut body, timestamp_ms.wrapping_sub(self.header.base_timestamp_ms));
         put_varlong(&mut body, self.header.record_count.into());
-        for part in [key, value] {
-            put_varlong(&mut body, part.map_or(-1, |bytes| bytes.len() as i64));
-            body.put_slice(part.unwrap_or_default());
-        }
+        put_nullable(&mut body, key);
+        put_nullable(&mut body, value);
         put_varlong(&mut body, headers.len() as i64);
-        for text in headers.iter().flat_map(|(name, value)| [*name, value]) {
-            put_varlong(&mut body, text.len() as i64);
-            body.put_slice(text.as_bytes());
+        for (name, value) in headers {
+            put_nullable(&mut body, Some(name));
+            put_nullable(&mut body, value);
         }
         put_varlong(&mut self.records, body.len() as i64);
         self.records.put_slice(&body);

@@ -38,7 +38,7 @@ mod steps;
 mod succession;
 mod wording;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::error::Error;
 use std::io;
 use std::iter::successors;
@@ -52,6 +52,7 @@ use waybill_setup::credentials::Root;
 use waybill_storage::fault::{Cause, Diagnose, Fault};
 use waybill_storage::files;
 use waybill_storage::table::TableError;
+use waybill_types::Digest;
 
 use super::directory::Directory;
 use super::source::Source;
@@ -75,6 +76,11 @@ pub struct Recover {
     pub was_reset: bool,
     /// Whether to carry out the plan.
     pub is_confirmed: bool,
+    /// Whether the confirmation covers the plan with this [digest](PlanText::digest). It does not if the operator has
+    /// confirmed a preview that showed another plan.
+    pub is_covered: Box<dyn Fn(&Digest) -> bool>,
+    /// The digest of the plan that has steps, and was not carried out for lack of a confirmation.
+    pub unconfirmed: Cell<Option<Digest>>,
     /// All plans that have been presented so far, merged, for `--json`.
     pub presented: RefCell<Option<PlanText>>,
 }
@@ -130,6 +136,8 @@ impl Recover {
                 Decision::Plan(plan) if earlier_steps == Some(&plan.steps[..]) => {
                     break (plan, Err("the steps that were taken have had no effect".into()));
                 }
+                // The rehearsal of a confirmed plan writes its branches to files.
+                Decision::Plan(plan) if !(self.is_covered)(&plan.text().digest()) => break (plan, Ok(())),
                 Decision::Plan(plan) => {
                     let rehearsed = Box::pin(bench.rehearse(&plan)).await;
                     break (plan, rehearsed.map_err(with_remedy));
@@ -138,12 +146,15 @@ impl Recover {
         };
         if let Err(obstacle) = verdict {
             if !plan.found.is_empty() {
-                self.present(&Plan { found: plan.found, ..Plan::default() }, say);
+                self.present(&Plan { found: plan.found, ..Plan::default() }, false, say);
             }
             return Err(obstacle);
         }
-        self.present(&plan, say);
-        if !self.is_confirmed {
+        let digest = plan.text().digest();
+        let is_confirmed = self.is_confirmed && (self.is_covered)(&digest);
+        self.present(&plan, is_confirmed, say);
+        if !is_confirmed {
+            self.unconfirmed.set((!plan.steps.is_empty()).then_some(digest));
             return Ok(Vec::new());
         }
         Box::pin(bench.carry_out(&plan)).await?;
@@ -162,14 +173,14 @@ impl Recover {
         }
     }
 
-    fn present(&self, plan: &Plan, say: Say<'_>) {
+    fn present(&self, plan: &Plan, is_confirmed: bool, say: Say<'_>) {
         let PlanText { found, steps, lost } = plan.text();
         let mut all = self.presented.take().unwrap_or_default();
         all.found.extend(found);
         all.steps.extend(steps);
         all.lost.extend(lost);
         self.presented.replace(Some(all));
-        plan.print(self.is_confirmed, say);
+        plan.print(is_confirmed, say);
     }
 }
 

@@ -26,6 +26,7 @@ impl Workbench<'_> {
                     self.survivor = Some(Survivor::of(self.case()?, &self.copy()?.node, kept.clone())?);
                 }
                 Step::Replace(succession) => {
+                    self.case()?.directory.check_listening(&asked.restore.listening, self.say)?;
                     let estate = Estate {
                         agreement: self.agreement.take().ok_or("the organisation's nodes have not been listed")?,
                         copy: self.copy.take(),

@@ -4,7 +4,9 @@ use std::fmt;
 
 use waybill_setup::credentials::IF_THE_ROOT_IS_LOST;
 use waybill_storage::fault::Cause;
+use waybill_types::Digest;
 use waybill_types::calendar::utc;
+use waybill_types::digest::Hasher;
 use waybill_types::plural::{agreeing, count};
 
 use super::plan::{Advice, Finding, Keeper, Loss, Plan, Refusal, Repair, Request, Step, Succession, Witness};
@@ -20,6 +22,13 @@ pub struct PlanText {
     pub steps: Vec<String>,
     /// What is lost if the steps are taken.
     pub lost: Vec<String>,
+}
+
+impl PlanText {
+    /// Identifies what the plan does and loses, so that a confirmation can be held to the plan that was shown.
+    pub fn digest(&self) -> Digest {
+        Hasher::digest(b"waybill-recovery-plan", [&self.steps[..], &self.lost].concat().join("\n").as_bytes())
+    }
 }
 
 impl Plan {
@@ -44,12 +53,8 @@ impl Plan {
             section("What is lost", &lost, "Nothing.");
         }
         self.advice.iter().map(Advice::text).for_each(say);
-        if !steps.is_empty() {
-            say(if is_confirmed {
-                String::new()
-            } else {
-                "Nothing was changed. To go on, run this again with --yes.".into()
-            });
+        if is_confirmed && !steps.is_empty() {
+            say(String::new());
         }
     }
 }

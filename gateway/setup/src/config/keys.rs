@@ -50,6 +50,8 @@ pub struct KeyFiles {
     pub files: Vec<PathBuf>,
     /// `key.timeout.ms`.
     pub timeout_ms: u64,
+    /// `root.dir`, if it is set although the root has been taken away.
+    pub absent_root: Option<PathBuf>,
 }
 
 impl KeyFiles {
@@ -64,7 +66,9 @@ impl KeyFiles {
             values.read(setting, default, |text| Ok((!text.is_empty()).then(|| dir.join(text)))).flatten()
         };
         let mut files = Vec::new();
-        for dir in path("keys", "keys").into_iter().chain(path("root.dir", "").filter(|root| root.exists())) {
+        let mut root = path("root.dir", "");
+        let absent_root = root.take_if(|root| !root.exists());
+        for dir in path("keys", "keys").into_iter().chain(root) {
             let failed = |error| Mistakes::one(config, None, format!("{}: {error}", dir.display()));
             files.extend(key_file::keys_in(&dir).map_err(failed)?);
         }
@@ -72,7 +76,7 @@ impl KeyFiles {
         files.extend(singles.iter().filter_map(|setting| path(setting, "")));
         files.sort();
         files.dedup();
-        Ok(KeyFiles { files, timeout_ms })
+        Ok(KeyFiles { files, timeout_ms, absent_root })
     }
 }
 

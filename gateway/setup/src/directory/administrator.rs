@@ -4,7 +4,7 @@
 //! client without a login. `waybill secure` therefore leaves a note in the node's directory, which the node applies
 //! once and then removes.
 
-use super::{NodeDir, Secrecy, SetupError};
+use super::{NodeDir, Secrecy, SetupError, failed};
 use crate::config::ADMINISTRATOR_FILES;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -69,6 +69,11 @@ impl ClientProperties {
     }
 }
 
+/// Whether a properties file can hold a password, which it cannot with control characters or a space at either end.
+pub fn fits_properties(password: &str) -> bool {
+    !password.is_empty() && password.trim() == password && !password.contains(char::is_control)
+}
+
 /// Java reads properties as Latin-1, with backslash escapes.
 fn escaped(text: &str) -> String {
     let escape = |unit: u16| match u8::try_from(unit) {
@@ -88,6 +93,20 @@ impl NodeDir {
     /// Returns whether a note with the administrator's password is still waiting for the node to apply it.
     pub fn has_pending_password(&self) -> bool {
         self.0.join(PENDING).exists()
+    }
+
+    /// Whether commands on this machine log in as this user.
+    pub fn is_administrator(&self, user: &str) -> bool {
+        self.administrator().is_some_and(|known| known.user == user)
+    }
+
+    /// Removes the note that would replace this user's password at the node's next start.
+    pub fn cancel_pending_password(&self, user: &str) -> Result<(), SetupError> {
+        let path = self.0.join(PENDING);
+        if read_note(&path).map_err(failed(&path))?.is_some_and(|pending| pending.user == user) {
+            fs::remove_file(&path).map_err(failed(&path))?;
+        }
+        Ok(())
     }
 
     /// Reads the login in the administrator's properties.

@@ -35,9 +35,14 @@ fn links() -> Vec<PathBuf> {
     entries.filter_map(|entry| Some(entry.ok()?.path())).collect()
 }
 
-/// Returns the folder of the links, following the XDG Base Directory Specification.
 fn folder() -> Option<PathBuf> {
+    Some(user_state()?.join("dirs"))
+}
+
+/// Returns the folder in which commands remember things for this user, following the XDG Base Directory
+/// Specification. It may not exist yet.
+pub fn user_state() -> Option<PathBuf> {
     let variable = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let state = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")))?;
-    Some(state.join("waybill/dirs"))
+    Some(state.join("waybill"))
 }

@@ -38,6 +38,7 @@ mod sockets;
 mod systemd;
 
 pub use further::Further;
+pub use known::user_state;
 pub use owner::become_owner;
 pub use ports::{Listening, Ports, client_host, node_address};
 

@@ -52,10 +52,10 @@ pub struct Securing {
     #[arg(long, value_name = "FILE")]
     pub keystore: Option<PathBuf>,
     /// A PEM file with the key, if that is not in --keystore.
-    #[arg(long, value_name = "FILE", requires = "keystore")]
+    #[arg(long, value_name = "FILE", requires = "keystore", conflicts_with_all = ["issuer", "new_ca"])]
     pub key: Option<PathBuf>,
     /// The certificate of the CA that has issued --keystore, unless clients trust it anyway.
-    #[arg(long, value_name = "FILE", requires = "keystore")]
+    #[arg(long, value_name = "FILE", requires = "keystore", conflicts_with_all = ["issuer", "new_ca"])]
     pub ca: Option<PathBuf>,
     /// Take the CA of another node of yours, from a copy of its tls/issuer.pem. The administrator keeps their password.
     /// A node that has joined a secured one has that CA already.
@@ -87,6 +87,8 @@ pub struct Secured {
     pub user: String,
     /// The administrator's password, if this run has generated it.
     pub new_password: Option<String>,
+    /// Whether commands on this machine get another password, although the administrator's own stays as it is.
+    pub replaces_local_password: bool,
     /// The listeners that this run has closed, because they lacked a login or TLS.
     pub closed: Vec<String>,
     /// Whether the organisation has other nodes, which lack the CA that this run has made.
@@ -215,6 +217,8 @@ impl Securing {
         // token too.
         let makes_token =
             before.process.http.token_file.is_none() || self.new_password && given.is_none() || self.new_ca;
+        let replaces_local_password =
+            !needs_one && given.as_ref().zip(known.as_ref()).is_some_and(|(given, known)| *given != known.password);
         let changed = given.or(new_password.clone()).map(|password| Login { user: user.clone(), password });
         let others_lack_ca = makes_ca && has_others;
         let denies_by_default = !after.permissions.allow_without_acl;
@@ -229,7 +233,16 @@ impl Securing {
             makes_token,
             pending: changed.clone().filter(|_| needs_one),
             administrator: changed.or(known),
-            secured: Secured { server, page, user, new_password, closed, others_lack_ca, denies_by_default },
+            secured: Secured {
+                server,
+                page,
+                user,
+                new_password,
+                replaces_local_password,
+                closed,
+                others_lack_ca,
+                denies_by_default,
+            },
         })
     }
 
@@ -400,8 +413,7 @@ impl NodeDir {
 fn read_password(file: &Path) -> Result<String, SetupError> {
     let text = text_file::read(file).map_err(failed(file))?;
     let password = text.trim_end_matches(['\r', '\n']);
-    // A properties file cannot hold control characters, or spaces at either end of a value.
-    if password.is_empty() || password.trim() != password || password.contains(char::is_control) {
+    if !super::administrator::fits_properties(password) {
         return Err(refused(file)("it must have the password on one line, without a space at either end".into()));
     }
     Ok(password.to_owned())

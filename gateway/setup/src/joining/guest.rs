@@ -248,6 +248,10 @@ impl Guest {
             let reason = format!("{org}'s role is {role}, so others must reach this node: add --address HOST:PORT");
             return Err(JoinError::Refused(reason));
         }
+        if !is_further_node && self.host.is_some() {
+            let reason = "--host is for a further node of an organisation. For its first, leave it out, and give it to `waybill secure`";
+            return Err(JoinError::Refused(reason.into()));
+        }
         if !is_further_node && roster.has_known(org) {
             self.check_former_root(roster, org)?;
         }

@@ -81,6 +81,7 @@ pub(in crate::cli) fn run(command: RemoteCommand, out: &Output) -> Result<(), Cl
             let fields = json!({ "name": name, "sha256": module.hash().to_string(), "topics": topics });
             post(&node, &Installing { name, module: STANDARD.encode(module.bytes()), topics }, out)?;
             out.fields(fields);
+            out.fields(json!({ "full_names": out.topics().all() }));
             Ok(())
         }
         RemoteCommand::List { node } => show(&node, &ListContracts { format: out.format() }, out),
@@ -99,10 +100,10 @@ fn decide(decision: Decision, release: bool, out: &Output) -> Result<(), CliErro
 }
 
 fn show(node: &NodeArguments, request: &impl Request, out: &Output) -> Result<(), CliError> {
-    let answer = runtime()?.block_on(fetch_report(&node.address(Preferred::Trader)?, request))?;
+    let answer = runtime()?.block_on(fetch_report(&node.address(Preferred::Trader)?.telling(out), request))?;
     out.document(answer)
 }
 
 fn post(node: &NodeArguments, wanted: &impl Request, out: &Output) -> Result<(), CliError> {
-    out.say(format_args!("{}", runtime()?.block_on(send(&node.address(Preferred::Trader)?, wanted))?))
+    out.say(format_args!("{}", runtime()?.block_on(send(&node.address(Preferred::Trader)?.telling(out), wanted))?))
 }

@@ -20,6 +20,7 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use waybill_admin::operations::files::{BYTES_AT_ONCE, FILES_AT_ONCE, Find, ReadSmall, Row, Version, unpack};
+use waybill_broker::spelling;
 use waybill_folders::{Root, is_folder_marker};
 use waybill_types::digest::Hasher;
 
@@ -46,7 +47,11 @@ pub(super) async fn fetch(
         rows.extend(page);
         Ok(())
     };
-    each_page(remote, topic, &prefix, collect).await?;
+    let unknown = each_page(remote, topic, &prefix, collect).await?;
+    let unread = format!("{} of the topic cannot be read now, since a sender is offline", files(unknown));
+    if rows.is_empty() && unknown > 0 {
+        return Err(CliError::Incomplete(format!("nothing is fetched, but {unread}: try again later")));
+    }
     if rows.is_empty() && !name.is_empty() {
         return Err(CliError::Usage(format!(
             "{topic} has no file or folder {name}: see `waybill file ls {}`",
@@ -82,7 +87,11 @@ pub(super) async fn fetch(
     if skipped > 0 {
         say!(out, "Skipped {}, which it has already.", files(skipped));
     }
-    progress.finish()
+    progress.finish()?;
+    if unknown > 0 {
+        return Err(CliError::Incomplete(format!("{unread}, and may belong to this folder: run this again later")));
+    }
+    Ok(())
 }
 
 impl Folder<'_> {
@@ -94,7 +103,9 @@ impl Folder<'_> {
         content: Option<(Version, Bytes)>,
     ) -> Result<bool, RemoteError> {
         let blocked = || Refused("a link, or another kind of file, is in its way".into());
-        let relative = name.strip_prefix(self.prefix).ok_or_else(malformed)?;
+        // The folder's accents may be composed differently than they were typed, so skip it by its slashes.
+        let relative = name.splitn(self.prefix.matches('/').count() + 1, '/').last();
+        let relative = relative.filter(|_| spelling::begins_with(name, self.prefix)).ok_or_else(malformed)?;
         let target = self.root.make_way(relative);
         let target =
             target.map_err(|error| if error.kind() == ErrorKind::NotADirectory { blocked() } else { error.into() })?;

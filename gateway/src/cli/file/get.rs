@@ -5,7 +5,7 @@ use super::folder;
 use super::inputs::is_dash;
 use super::partial::Partial;
 use super::progress::Progress;
-use crate::cli::output::{is_stdout, path};
+use crate::cli::output::{self, complain, is_stdout, path};
 use crate::cli::receipt::content;
 use crate::cli::remote::{Remote, RemoteError};
 use crate::cli::{CliError, Output};
@@ -13,8 +13,8 @@ use indicatif::DecimalBytes;
 use serde_json::json;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal};
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
+use waybill_admin::content::may_be_outdated;
 use waybill_admin::operations::files::{Find, FindVersion};
 use waybill_admin::operations::receipts::OwnCopy;
 use waybill_folders::Root;
@@ -58,6 +58,10 @@ pub(super) async fn run(
     let Some(version) = found else {
         return folder::fetch(remote, topic, name, output, out).await;
     };
+    if version.unread_later > 0 {
+        complain(&format!("warning: {}", may_be_outdated(version.unread_later)));
+        out.fields(json!({ "may_be_outdated": true }));
+    }
     let progress = Progress::new(Some(version.size));
     let download = Download { topic, name, version: &version, progress: &progress };
     let failed = |error| CliError::Transfer(name.clone(), error);
@@ -101,7 +105,7 @@ fn target(output: &Path, name: &str) -> Result<PathBuf, CliError> {
 /// rename.
 fn stream(output: &Path) -> io::Result<Option<File>> {
     if is_dash(output) || is_stdout(output) {
-        return Ok(Some(io::stdout().as_fd().try_clone_to_owned()?.into()));
+        return output::stdout_as_file().map(Some);
     }
     let is_special = fs::metadata(output).is_ok_and(|it| !it.is_file() && !it.is_dir());
     is_special.then(|| File::options().write(true).open(output)).transpose()

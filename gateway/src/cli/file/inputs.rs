@@ -2,7 +2,9 @@
 //! the command before anything is sent.
 
 use crate::cli::CliError;
+use crate::cli::Output;
 use crate::cli::output::remark;
+use serde_json::json;
 use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::fs;
@@ -26,7 +28,7 @@ pub(super) fn is_dash(path: &Path) -> bool {
 }
 
 /// Lists the files to send in the order of `paths`, with each folder's files sorted by name.
-pub(super) fn find(paths: &[PathBuf], name: Option<&str>, prefix: &str) -> Result<Vec<Input>, CliError> {
+pub(super) fn find(paths: &[PathBuf], name: Option<&str>, prefix: &str, out: &Output) -> Result<Vec<Input>, CliError> {
     if name.is_some() && paths.len() > 1 {
         return Err(CliError::usage("--name is for one file or folder: use --prefix for several"));
     }
@@ -45,7 +47,7 @@ pub(super) fn find(paths: &[PathBuf], name: Option<&str>, prefix: &str) -> Resul
             Some(found) if found.is_dir() => {
                 let slash = if name.is_empty() || name.ends_with('/') { "" } else { "/" };
                 let first = inputs.len();
-                walk(path, &format!("{prefix}{name}{slash}"), &mut inputs)?;
+                walk(path, &format!("{prefix}{name}{slash}"), &mut inputs, out)?;
                 inputs[first..].sort_by(|one, other| one.name.cmp(&other.name));
             }
             _ => inputs.push(Input {
@@ -85,22 +87,25 @@ fn without_repeats(inputs: Vec<Input>) -> Result<Vec<Input>, CliError> {
     Ok(distinct)
 }
 
-fn walk(folder: &Path, prefix: &str, inputs: &mut Vec<Input>) -> Result<(), CliError> {
+fn walk(folder: &Path, prefix: &str, inputs: &mut Vec<Input>, out: &Output) -> Result<(), CliError> {
     for entry in fs::read_dir(folder).map_err(|error| CliError::file(folder, error))? {
         let entry = entry.map_err(|error| CliError::file(folder, error))?;
         let path = entry.path();
         let name = format!("{prefix}{}", text(&path, &entry.file_name())?);
         match entry.metadata().map_err(|error| CliError::file(&path, error))? {
-            _ if name[prefix.len()..].starts_with(TEMPORARY_PREFIX) => {
-                remark(&plain(&format!("{}: skipped, since it is a temporary file", path.display())))
-            }
-            found if found.is_dir() => walk(&path, &format!("{name}/"), inputs)?,
+            _ if name[prefix.len()..].starts_with(TEMPORARY_PREFIX) => skip(&path, "it is a temporary file", out),
+            found if found.is_dir() => walk(&path, &format!("{name}/"), inputs, out)?,
             found if found.is_file() => inputs.push(Input { name, path, size: Some(found.len()), resend_before: 0 }),
             // Following a link could send a partner a file from outside the folder.
-            _ => remark(&plain(&format!("{}: skipped, since it is a link or a special file", path.display()))),
+            _ => skip(&path, "it is a link or a special file", out),
         }
     }
     Ok(())
+}
+
+fn skip(path: &Path, reason: &str, out: &Output) {
+    remark(&plain(&format!("{}: skipped, since {reason}", path.display())));
+    out.push("skipped", json!({ "path": crate::cli::output::path(path), "reason": reason }));
 }
 
 fn text<'a>(path: &Path, name: &'a OsStr) -> Result<&'a str, CliError> {

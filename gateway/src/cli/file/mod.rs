@@ -22,6 +22,7 @@ use super::{CliError, NodeArguments, Output, runtime};
 use std::fs::File;
 use std::io::{self, Read};
 use std::time::Duration;
+use waybill_admin::typed;
 use waybill_types::digest::Hasher;
 use waybill_types::plural::count;
 
@@ -32,7 +33,7 @@ pub(super) struct FileArguments {
     #[command(flatten)]
     node: NodeArguments,
     /// How long to keep trying after the connection to the node is lost, or while it cannot serve the topic.
-    #[arg(long, value_name = "SECONDS", default_value_t = 120, global = true)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, global = true, value_parser = typed::seconds)]
     retry_for: u64,
 }
 
@@ -57,7 +58,7 @@ enum FileCommand {
 pub(super) fn run(FileArguments { command, node, retry_for }: FileArguments, out: &Output) -> Result<(), CliError> {
     let runtime = runtime()?;
     let done = runtime.block_on(async {
-        let mut remote = node.connect().await?;
+        let mut remote = node.connect().await?.telling(out);
         remote.patience = Duration::from_secs(retry_for);
         match command {
             FileCommand::Send(arguments) => send::run(&mut remote, &arguments, out).await,
@@ -71,7 +72,7 @@ pub(super) fn run(FileArguments { command, node, retry_for }: FileArguments, out
     });
     // Do not wait for the runtime's threads, since one may still be blocked on standard input.
     runtime.shutdown_timeout(Duration::ZERO);
-    done.map_err(|error| CliError::Escaped(Box::new(error)))
+    done.map_err(CliError::escaped)
 }
 
 /// Reports an error of a local file as a refusal, so that the transfer is not retried.

@@ -48,7 +48,7 @@ pub(super) async fn list(
         return list_versions(remote, &topic, &prefix, out).await;
     }
     let mut table = Table::new(["time", "bytes", "sender", "received by", "name"], out);
-    each_page(remote, &topic, &prefix, |rows| table.print(rows, cells)).await
+    each_page(remote, &topic, &prefix, |rows| table.print(rows, cells)).await.map(remark_on_unknown)
 }
 
 async fn list_versions(remote: &mut Remote, topic: &str, prefix: &str, out: &Output) -> Result<(), CliError> {
@@ -87,19 +87,22 @@ fn cells(row: Row) -> [String; 5] {
     [row.time, grouped(row.size), row.sender, receivers, row.name]
 }
 
+/// Lists the names with a prefix. Returns how many files are left out, because their names cannot be read now.
 pub(super) async fn each_page(
     remote: &mut Remote,
     topic: &str,
     prefix: &str,
     mut output: impl FnMut(Vec<Row>) -> io::Result<()>,
-) -> Result<(), CliError> {
+) -> Result<usize, CliError> {
+    let mut unknown = 0;
     let mut next = Some(String::new());
     while let Some(after) = next {
         let page = remote.insist(&List { topic: topic.into(), prefix: prefix.into(), after }).await?;
         output(page.files).map_err(unwritten)?;
+        unknown = unknown.max(page.unknown);
         next = page.next;
     }
-    Ok(())
+    Ok(unknown)
 }
 
 pub(super) async fn remove(

@@ -7,6 +7,7 @@ use super::upload::Uploader;
 use super::{files, triggers};
 use crate::cli::output::{remark, word};
 use crate::cli::remote::Remote;
+use crate::cli::topic::{check_once, setting, warn_of};
 use crate::cli::{CliError, Output};
 use futures_util::future::try_join_all;
 use indicatif::DecimalBytes;
@@ -16,6 +17,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::time::Duration;
 use waybill_admin::operations::files::{BYTES_AT_ONCE, FILES_AT_ONCE, Fate, Prepare, Sent, Watch};
+use waybill_admin::typed;
 use waybill_folders::Patterns;
 use waybill_ledger::manifest::{self, Metadata};
 use waybill_protocol::text::plain;
@@ -39,7 +41,7 @@ pub(super) struct Arguments {
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
     /// A setting for the topic, if it is created. May be repeated.
-    #[arg(long = "set", alias = "config", value_name = "KEY=VALUE", value_parser = pair)]
+    #[arg(long = "set", alias = "config", value_name = "KEY=VALUE", value_parser = setting)]
     config: Vec<(String, String)>,
     /// Metadata to send with every file. May be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
@@ -51,8 +53,8 @@ pub(super) struct Arguments {
     #[arg(long)]
     resend: bool,
     /// How long a file that makes no progress holds up later ones. Triggers wait without a limit.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
-    order_timeout: u32,
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = typed::seconds)]
+    order_timeout: u64,
     /// Run the words after -- as a command, and send its output. The file appears only if the command exits with 0.
     #[arg(long, requires = "name")]
     from_command: bool,
@@ -73,6 +75,8 @@ struct Done<'a> {
 
 pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output) -> Result<(), CliError> {
     let topic = &arguments.topic;
+    check_once("--set", &arguments.config)?;
+    check_once("--metadata", &arguments.metadata)?;
     let metadata = Metadata::from_iter(arguments.metadata.clone());
     let trigger_metadata = triggers::marked(metadata.clone());
     manifest::check("-", if arguments.trigger.is_empty() { &metadata } else { &trigger_metadata })
@@ -80,12 +84,13 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output
     let pipe = [PathBuf::from("-")];
     let (paths, command) =
         if arguments.from_command { (&pipe[..], &arguments.paths[..]) } else { (&arguments.paths[..], &[][..]) };
-    let mut inputs = inputs::find(paths, arguments.name.as_deref(), &arguments.prefix)?;
+    let mut inputs = inputs::find(paths, arguments.name.as_deref(), &arguments.prefix, out)?;
 
     let prepared = remote.insist(&Prepare { topic: topic.clone(), settings: arguments.config.clone() }).await?;
     if prepared.is_created {
         remark(&format!("Created topic {topic}."));
     }
+    warn_of(&prepared.without_effect);
     if !prepared.differing.is_empty() {
         // Refuse to send, because the missing setting may be the one that protects the files.
         let settings = prepared.differing.join(", ");
@@ -103,7 +108,7 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output
     }
     let mut triggers = triggers::take(&mut inputs, &arguments.trigger);
 
-    let order = Order::new(Duration::from_secs(arguments.order_timeout.into()));
+    let order = Order::new(Duration::from_secs(arguments.order_timeout));
     let uploader = Uploader {
         topic,
         metadata,

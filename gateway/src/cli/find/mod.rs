@@ -45,11 +45,12 @@ pub(super) fn run(arguments: &Arguments, out: &Output) -> Result<(), CliError> {
     out.claim();
     let mut printer = Printer { out: BufWriter::new(Stdout), is_json: out.is_json(), has_begun: false };
     let searched = runtime()?.block_on(async {
-        let mut remote = arguments.node.connect().await?;
+        let mut remote = arguments.node.connect().await?.telling(out);
         print_all(&mut scan, &mut remote, &mut printer).await
     });
-    printer.end(&scan.progress(), searched.is_ok()).map_err(unwritten)?;
+    printer.end(&scan.progress(), out.topics().only(), searched.is_ok()).map_err(unwritten)?;
     searched?;
+    out.name_topics();
     scan.report();
     match scan.remedy("raise --max-matches") {
         Some(remedy) => Err(CliError::Incomplete(format!("the search is incomplete: {remedy}"))),
@@ -86,7 +87,7 @@ impl Printer {
         self.out.flush()
     }
 
-    fn end(&mut self, progress: &Progress, has_succeeded: bool) -> io::Result<()> {
+    fn end(&mut self, progress: &Progress, full_name: Option<String>, has_succeeded: bool) -> io::Result<()> {
         if !self.is_json {
             return Ok(());
         }
@@ -102,7 +103,8 @@ impl Printer {
             "omitted": progress.omitted,
         });
         let is_complete = has_succeeded && progress.is_complete();
-        writeln!(self.out, r#"{start}],"searched":{searched},"complete":{is_complete}}}"#)?;
+        let full_name = json!(full_name);
+        writeln!(self.out, r#"{start}],"full_name":{full_name},"searched":{searched},"complete":{is_complete}}}"#)?;
         self.out.flush()
     }
 }

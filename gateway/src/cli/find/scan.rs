@@ -1,9 +1,10 @@
 //! Runs a search at a node, one step at a time, until it ends or reaches the command's limits.
 
-use crate::cli::CliError;
 use crate::cli::output::remark;
 use crate::cli::remote::Remote;
+use crate::cli::{CliError, dates};
 use indicatif::{ProgressBar, ProgressStyle};
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, Instant};
@@ -31,11 +32,11 @@ pub(in crate::cli) struct KeyArguments {
 /// How far a search goes.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ScanArguments {
-    /// Search only what was sent at this time or later: 2027-01-31, or 2027-01-31T12:00Z.
-    #[arg(long, value_name = "TIME", value_parser = Criteria::parse_since)]
+    /// Search only what was sent at this time or later: 2027-01-31, 2027-01-31T12:00Z, or 30d for so long ago.
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| Criteria::parse_since(&dates::since(text)?))]
     since: Option<u64>,
     /// Search only what was sent at this time or earlier. A date includes that day, in UTC.
-    #[arg(long, value_name = "TIME", value_parser = Criteria::parse_until)]
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| Criteria::parse_until(&dates::past(text)?))]
     until: Option<u64>,
     /// Also search what a lazy topic has left at its senders. Your organisation then signs for it, and that cannot be
     /// undone.
@@ -93,6 +94,16 @@ impl ByKeyArguments {
         Ok(is_given)
     }
 
+    /// The key, which must be given.
+    pub fn key(&self) -> Data {
+        self.key.key().unwrap_or(Data(Default::default()))
+    }
+
+    /// The start of the period that is searched, if it has one.
+    pub fn since_ms(&self) -> Option<u64> {
+        self.scan.since
+    }
+
     /// Searches for the key, and reports how far the search went. Fails if there is no match, or if a match may be
     /// missing and `--allow-incomplete` was not given. `undone` is the consequence to state in that error, such as
     /// "nothing is erased".
@@ -107,10 +118,14 @@ impl ByKeyArguments {
         let mut scan = Scan::new(topic, criteria, &self.scan, MATCHES_MAX)?;
         scan.search.for_erasure = for_erasure;
         let mut batches = Vec::<Matched>::new();
+        let mut exact = BTreeSet::new();
         let mut owner = String::new();
         while let Some(step) = scan.next(remote).await? {
             owner = step.owner;
             for mut batch in step.batches {
+                if batch.records.iter().any(|record| record.key == self.key.key()) {
+                    exact.insert((batch.partition, batch.first));
+                }
                 // A thousand values of a megabyte would otherwise stay in memory.
                 batch.records.iter_mut().for_each(super::lines::shorten);
                 match batches.last_mut().filter(|last| (last.partition, last.first) == (batch.partition, batch.first)) {
@@ -128,6 +143,11 @@ impl ByKeyArguments {
                 )));
             }
             remark("WARNING: the search is INCOMPLETE, so other records may have this key.");
+        }
+        // A file's name matches in any spelling, but only the exact bytes count if some file has them.
+        let is_exact = |batch: &Matched| !batch.is_file || exact.contains(&(batch.partition, batch.first));
+        if batches.iter().any(is_exact) {
+            batches.retain(is_exact);
         }
         if batches.is_empty() {
             return Err(CliError::usage(format!("no record that was searched has this key, so {undone}")));

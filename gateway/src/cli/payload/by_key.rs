@@ -1,36 +1,35 @@
 //! `waybill payload erase --key` shows which records would be erased, and erases them if it is repeated with `--yes`.
 
-use crate::cli::find::{ByKeyArguments, Matches, lines};
+use super::EraseArguments;
+use super::last_preview::LastPreview;
+use crate::cli::confirm::{Plan, Repeated};
+use crate::cli::find::{Matches, lines};
 use crate::cli::output::complain;
 use crate::cli::remote::{Purpose, RemoteError};
-use crate::cli::{CliError, NodeArguments, Output};
+use crate::cli::{CliError, Output};
 use serde_json::json;
 use waybill_admin::operations::erasures::Erasing;
 use waybill_admin::operations::search::{Matched, Reach};
 use waybill_node::deletion::erase::check_reason;
 use waybill_protocol::text::plain;
 use waybill_types::Offset;
+use waybill_types::calendar::utc;
 use waybill_types::plural::{agreeing, count};
 
-pub(super) async fn erase(
-    topic: &str,
-    by_key: &ByKeyArguments,
-    reason: &str,
-    is_confirmed: bool,
-    node: &NodeArguments,
-    out: &Output,
-) -> Result<(), CliError> {
+pub(super) async fn erase(arguments: &EraseArguments, out: &Output) -> Result<(), CliError> {
+    let EraseArguments { topic, by_key, reason, node, .. } = arguments;
+    let reason = reason.as_deref().unwrap_or_default();
     check_reason(reason).map_err(CliError::usage)?;
-    let mut remote = node.connect_for(Purpose::Operating).await?;
-    let Matches { batches, owner, .. } = by_key.search(&mut remote, topic, true, "nothing is erased").await?;
+    let mut remote = node.connect_for(Purpose::Operating).await?.telling(out);
+    let Matches { batches, owner, progress } = by_key.search(&mut remote, topic, true, "nothing is erased").await?;
+    out.name_topics();
     show(&batches, out)?;
     let ranges = ranges(&batches);
     let range = |&(partition, first, last): &(u32, Offset, Offset)| json!({ "partition": partition, "first": first, "last": last });
     out.fields(json!({ "planned": Vec::from_iter(ranges.iter().map(range)), "erased": [] }));
-    if !is_confirmed && !ranges.is_empty() {
-        return Err(CliError::usage(
-            "nothing is erased yet. To erase these records for good, repeat the command with --yes",
-        ));
+    if !ranges.is_empty() {
+        let plan = Plan::of(&format!("{} {ranges:?}", progress.topic_id));
+        check_confirmed(arguments, &batches, &plan, &LastPreview::of(&progress.topic_id, &by_key.key().0), out)?;
     }
     let mut done = 0;
     for &(partition, first, last) in &ranges {
@@ -53,7 +52,7 @@ pub(super) async fn erase(
     if done < ranges.len() {
         let all = ranges.len();
         return Err(CliError::Incomplete(format!(
-            "{done} of {} {} confirmed. The same command finds the rest",
+            "{done} of {} {} confirmed. The same command, without --as-shown, finds the rest",
             count(all, "erasure"),
             agreeing(done, "is", "are")
         )));
@@ -67,6 +66,32 @@ pub(super) async fn erase(
             agreeing(left, "is", "are")
         )))),
     }
+}
+
+/// Fails, with the command that erases exactly this plan, unless the user has confirmed it.
+fn check_confirmed(
+    EraseArguments { by_key, yes, as_shown, .. }: &EraseArguments,
+    batches: &[Matched],
+    plan: &Plan,
+    last_preview: &LastPreview,
+    out: &Output,
+) -> Result<(), CliError> {
+    let is_as_shown = if as_shown.is_given() { as_shown.covers(plan) } else { !last_preview.differs_from(plan) };
+    if *yes && is_as_shown {
+        last_preview.forget();
+        return Ok(());
+    }
+    last_preview.remember(plan);
+
+    // The period is fixed, so that the command still fits when the key gets further records, or `30d` has moved on.
+    let newest_ms = batches.iter().map(|batch| batch.sent_ms).max().unwrap_or_default();
+    let mut repeated = Repeated::typed(out);
+    if let Some(since_ms) = by_key.since_ms() {
+        repeated = repeated.with_option("--since", utc(since_ms));
+    }
+    let repeated = repeated.with_option("--until", utc(newest_ms)).with_yes().as_shown(plan);
+    let reason = "nothing is erased yet. To erase these records for good, and no others, repeat the command with --yes";
+    Err(if *yes { repeated.changed(out) } else { repeated.unconfirmed(reason.into(), out) })
 }
 
 fn reach(batch: &Matched) -> Reach {

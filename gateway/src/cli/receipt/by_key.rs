@@ -10,6 +10,7 @@ use std::fs::File;
 use std::path::Path;
 use waybill_admin::operations::receipts::Listed;
 use waybill_admin::operations::search::{Data, Matched};
+use waybill_broker::spelling;
 use waybill_ledger::genesis::Genesis;
 use waybill_protocol::batch::read_for_receipt;
 use waybill_receipts::receipt;
@@ -85,6 +86,24 @@ pub(super) fn part_of(
     Data(key): &Data,
     whole_batches: bool,
 ) -> Result<(Vec<u8>, Vec<Mark>), CliError> {
+    let is_same_name = |name: &[u8]| match (str::from_utf8(name), str::from_utf8(key)) {
+        (Ok(name), Ok(typed)) => spelling::is_same(name, typed),
+        _ => false,
+    };
+    let mut part = narrowed(path, genesis, whole_batches, |_, found| found == key)?;
+    if part.is_none() && !key.is_ascii() {
+        part = narrowed(path, genesis, whole_batches, |is_file, found| is_file && is_same_name(found))?;
+    }
+    part.ok_or_else(|| CliError::usage(format!("{} shows no record with this key", path.display())))
+}
+
+/// Cuts a receipt down to the batches with a key that `fits`, which is told whether the key is a file's name.
+fn narrowed(
+    path: &Path,
+    genesis: &Path,
+    whole_batches: bool,
+    fits: impl Fn(bool, &[u8]) -> bool,
+) -> Result<Option<(Vec<u8>, Vec<Mark>)>, CliError> {
     let invalid = |error: VerifyError| CliError::CheckFailed(format!("{} proves nothing: {error}", path.display()));
     let (genesis, changes) = Genesis::load_with_changes(genesis)?;
     let file = File::open(path).map_err(|error| CliError::file(path, error))?;
@@ -94,8 +113,9 @@ pub(super) fn part_of(
     // The number of records with other keys in the batches that are kept.
     let mut neighbours = 0;
     let has_key = |batch: &[Story]| {
+        let is_file = batch.iter().any(|story| matches!(story.content, Some(Content::File(_))));
         let (matching, others): (Vec<_>, Vec<_>) =
-            batch.iter().flat_map(keyed_records).partition(|(_, found)| *found == Some(&key[..]));
+            batch.iter().flat_map(keyed_records).partition(|(_, found)| found.is_some_and(|key| fits(is_file, key)));
         has_content |= !matching.is_empty() || !others.is_empty();
         if !matching.is_empty() {
             neighbours += others.len() as u64;
@@ -111,10 +131,10 @@ pub(super) fn part_of(
         )));
     }
     if marks.is_empty() {
-        return Err(CliError::usage(format!("{} shows no record with this key", path.display())));
+        return Ok(None);
     }
     check_neighbours(neighbours, whole_batches)?;
-    Ok((part, marks))
+    Ok(Some((part, marks)))
 }
 
 /// Returns the place and the key of each record that a story shows. A file counts as a record whose key is its name.

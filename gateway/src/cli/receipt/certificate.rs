@@ -3,13 +3,13 @@
 
 use super::{by_key, saved};
 use crate::cli::find::KeyArguments;
+use crate::cli::output;
 use crate::cli::output::{path, remark};
 use crate::cli::remote::{Remote, malformed};
 use crate::cli::{CliError, DirArgument, Output};
 use serde_json::json;
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 use waybill_admin::operations::receipts::SignedGenesis;
@@ -75,13 +75,16 @@ pub(super) fn of_receipt(
     };
     let page = page_of(&receipt, &Agreement::load(&genesis)?, &marks)?;
     // Only the owner may read the page, because it may contain records, like the file that an export writes.
-    let created = File::options().write(true).create(true).truncate(true).mode(0o600).open(output);
+    let created = output::create(output, output::FOR_OWNER);
     created.and_then(|mut file| file.write_all(page.as_bytes())).map_err(|error| CliError::file(output, error))?;
     saved("certificate", page.len() as u64, output, out)
 }
 
 pub(super) fn checker(CheckerArguments { output }: &CheckerArguments, out: &Output) -> Result<(), CliError> {
-    fs::write(output, certificate::checker()).map_err(|error| CliError::file(output, error))?;
+    let created = output::create(output, output::FOR_ALL);
+    created
+        .and_then(|mut file| file.write_all(certificate::checker().as_ref()))
+        .map_err(|error| CliError::file(output, error))?;
     out.fields(json!({ "file": path(output) }));
     out.say(format_args!("open {} in a browser, and drop a certificate on it", output.display()))
 }

@@ -3,12 +3,12 @@
 
 use super::by_key::Keyed;
 use super::{EXPORT_PAUSE, EXPORT_TIMEOUT, ExportArguments, certificate, saved};
-use crate::cli::output::{remark, word};
+use crate::cli::output::{self, remark, word};
 use crate::cli::remote::{Remote, RemoteError, from_json, malformed};
 use crate::cli::{CliError, Output};
 use bytes::{Buf, BytesMut};
 use serde_json::json;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -83,7 +83,7 @@ pub(super) async fn of_records(arguments: &ExportArguments, out: &Output) -> Res
     let ExportArguments { topic, partition, offset, from, to, receiver, output, whole_batches, node, .. } = arguments;
     let bound = |given: &Option<u64>| offset.or(given.map(|given| given.try_into().unwrap_or(Offset::MAX)));
     let offsets = (bound(from).unwrap_or(0), bound(to).unwrap_or(Offset::MAX));
-    let mut remote = node.connect().await?;
+    let mut remote = node.connect().await?.telling(out);
     let keyed = Keyed::find(arguments, &mut remote).await?;
     let request = OfRecords {
         topic: topic.clone(),
@@ -168,7 +168,7 @@ fn save(spool: NamedTempFile, output: &Path, what: &str, out: &Output) -> Result
     let is_replaced = can_be_replaced(output);
     let saving = || match is_replaced {
         true => Ok(spool.persist(output)?.metadata()?.len()),
-        false => io::copy(&mut spool.reopen()?, &mut File::create(output)?),
+        false => io::copy(&mut spool.reopen()?, &mut output::create(output, output::FOR_ALL)?),
     };
     let bytes = saving().map_err(|error: io::Error| CliError::file(output, error))?;
     if is_replaced || out.is_json() {

@@ -6,10 +6,11 @@ mod login;
 mod token;
 mod trust;
 
-use super::CliError;
 use super::client::{START_PAUSE, START_TIMEOUT};
 use super::output::{complain, warn_of_missing_evidence};
 use super::place::HEADING;
+use super::topic_names::TopicNames;
+use super::{CliError, Output};
 use bytes::Bytes;
 use config::Config;
 use http_body_util::{BodyExt, Full};
@@ -66,6 +67,7 @@ pub(super) struct Remote {
     server: usize,
     link: Option<Link>,
     failing_since: Option<Instant>,
+    topics: TopicNames,
 }
 
 struct Link {
@@ -116,12 +118,25 @@ impl Remote {
             server: 0,
             link: None,
             failing_since: None,
+            topics: TopicNames::default(),
         }
+    }
+
+    /// Lets the command's output know which topics the node says that its requests are about.
+    pub fn telling(self, out: &Output) -> Self {
+        Remote { topics: out.topics().clone(), ..self }
     }
 
     /// Returns a client with the same login, which opens a connection of its own.
     pub fn another(&self) -> Remote {
-        Remote { config: self.config.clone(), servers: self.servers.clone(), link: None, failing_since: None, ..*self }
+        Remote {
+            config: self.config.clone(),
+            servers: self.servers.clone(),
+            topics: self.topics.clone(),
+            link: None,
+            failing_since: None,
+            ..*self
+        }
     }
 
     /// Returns a client with the same login for another node, to which our node has referred us.
@@ -177,6 +192,7 @@ impl Remote {
         let (head, response) = self.watched(link.sender.send_request(request)).await?.into_parts();
         self.link = Some(link);
         warn_of_missing_evidence(&head.headers);
+        self.topics.note(&head.headers);
         Ok((head.status, response))
     }
 

@@ -2,10 +2,11 @@
 //!
 //! They send each request only once, because repeating a change whose answer was lost would fail.
 
-use super::name_and_value;
+use super::{check_once, setting};
+use crate::cli::confirm::{self, AsShown, Plan};
 use crate::cli::output::complain;
 use crate::cli::remote::Remote;
-use crate::cli::{CliError, Output, confirm};
+use crate::cli::{CliError, Output};
 use clap::value_parser;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -23,8 +24,8 @@ pub(super) struct CreateArguments {
     /// How many replicas each partition has. Less than the network's default is raised to that.
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// A setting, such as retention.ms=86400000 or waybill.pull=lazy. May be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
+    /// A setting, such as retention.ms=30d or waybill.pull=lazy. May be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     set: Vec<(String, String)>,
     /// Succeed if the topic exists, and leave it as it is.
     #[arg(long)]
@@ -37,7 +38,7 @@ pub(super) struct AlterArguments {
     /// One of your own topics.
     topic: String,
     /// Change a setting. May be repeated: all settings change together, or none.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     set: Vec<(String, String)>,
     /// Give a setting its default again. May be repeated.
     #[arg(long, value_name = "NAME")]
@@ -54,14 +55,21 @@ pub(super) struct DeleteArguments {
     /// Do not ask. Without a terminal, nothing is deleted unless this is given.
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    as_shown: AsShown,
 }
 
 pub(super) async fn create(remote: &mut Remote, arguments: CreateArguments, out: &Output) -> Result<(), CliError> {
     let CreateArguments { topic, partitions, replication_factor, set: settings, if_not_exists: may_exist } = arguments;
+    check_once("--set", &settings)?;
     let create = Create { topic: topic.clone(), partitions, replication_factor, settings, may_exist };
-    let Created { is_new, partition_count, without_effect } = remote.ask(&create).await?;
+    let Created { is_new, partition_count, replica_count, without_effect } = remote.ask(&create).await?;
     warn_of(&without_effect);
-    out.fields(json!({ "topic": topic, "created": is_new, "partition_count": partition_count }));
+    if let Some((asked, has)) = replication_factor.zip(replica_count).filter(|(asked, has)| *asked as usize != *has) {
+        let has = count(has, "replica");
+        complain(&format!("each partition has {has} instead of {asked}, since the network decides who sequences it"));
+    }
+    out.fields(json!({ "topic": topic, "created": is_new, "partition_count": partition_count, "replica_count": replica_count }));
     match (is_new, partition_count) {
         (false, _) => out.say(format_args!("The topic {topic} exists, and was left as it is.")),
         (true, Some(partitions)) => {
@@ -92,12 +100,13 @@ pub(super) async fn alter(remote: &mut Remote, arguments: AlterArguments, out: &
 }
 
 pub(super) async fn delete(remote: &mut Remote, arguments: DeleteArguments, out: &Output) -> Result<(), CliError> {
-    let DeleteArguments { topic, yes } = arguments;
-    if !yes {
-        let deleted = remote.ask(&Delete { topic: topic.clone(), is_applied: false }).await?;
-        confirm::by_name(&topic, &warning(&topic, &deleted))?;
-    }
-    // Use a new connection, because the user may have taken longer to confirm than the node keeps an idle one open.
+    let DeleteArguments { topic, yes, as_shown } = arguments;
+    // Each request has a connection of its own, because the user may take longer than the node keeps an idle one open.
+    let preview = async || {
+        let deleted = remote.another().ask(&Delete { topic: topic.clone(), is_applied: false }).await?;
+        Ok((warning(&topic, &deleted), plan(&deleted)))
+    };
+    confirm::deletion(&topic, yes, &as_shown, preview, out).await?;
     let deleted = remote.another().ask(&Delete { topic: topic.clone(), is_applied: true }).await?;
     out.fields(
         json!({ "topic": topic, "deleted": if matches!(deleted, Deleted::Topic(_)) { "topic" } else { "name" } }),
@@ -111,6 +120,14 @@ pub(super) async fn delete(remote: &mut Remote, arguments: DeleteArguments, out:
     }
 }
 
+/// Identifies the topic and its partners. Its size is left out, since a topic in use would never match.
+fn plan(deleted: &Deleted) -> Plan {
+    Plan::of(&match deleted {
+        Deleted::Topic(summary) => format!("topic {} {:?} {:?}", summary.id, summary.readers, summary.writers),
+        Deleted::Name(owner) => format!("name {owner:?}"),
+    })
+}
+
 fn warning(topic: &str, deleted: &Deleted) -> String {
     match deleted {
         Deleted::Topic(summary) => {
@@ -118,7 +135,7 @@ fn warning(topic: &str, deleted: &Deleted) -> String {
             partners.sort_unstable();
             partners.dedup();
             let shared = (!partners.is_empty()).then(|| format!(" It is shared with {}.", partners.join(", ")));
-            let stored = stored_size(summary.stored_bytes, summary.is_unreadable);
+            let stored = stored_size(summary.stored_bytes, summary.is_unreadable, summary.partitions_elsewhere);
             format!(
                 "This deletes {topic} and its {stored} of {} for good.{}",
                 summary.content,
@@ -132,6 +149,7 @@ fn warning(topic: &str, deleted: &Deleted) -> String {
     }
 }
 
-fn warn_of(without_effect: &BTreeMap<String, String>) {
+/// Warns of settings that have no effect, each with the reason.
+pub(in crate::cli) fn warn_of(without_effect: &BTreeMap<String, String>) {
     without_effect.iter().for_each(|(name, why)| complain(&plain(&format!("{name} has no effect. {why}"))));
 }

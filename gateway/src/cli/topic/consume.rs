@@ -5,7 +5,7 @@
 use super::print::{Encoding, FormatArguments};
 use crate::cli::output::complain;
 use crate::cli::remote::{Remote, RemoteError, malformed};
-use crate::cli::{CliError, Output, unwritten};
+use crate::cli::{CliError, Output, dates, unwritten};
 use bytes::Bytes;
 use clap::value_parser;
 use std::collections::BTreeMap;
@@ -13,7 +13,8 @@ use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 use std::time::{Duration, Instant};
 use waybill_admin::operations::files::unpack;
 use waybill_admin::operations::records::{Fetched, Obstacle, OpenToRead, Read, Reading, Stretch};
-use waybill_kafka::api::direct::{InvalidPosition, Located, Position};
+use waybill_admin::typed;
+use waybill_kafka::api::direct::{Located, Position};
 use waybill_protocol::batch::{Canonical, Header, read_each};
 use waybill_protocol::text::plain;
 use waybill_types::Offset;
@@ -30,8 +31,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Arguments {
     /// One of your topics, or a partner's.
     topic: String,
-    /// Where to begin in each partition: earliest, latest, an offset, a time such as 2027-01-31T12:00Z, or -N for the
-    /// last N offsets.
+    /// Where to begin in each partition: earliest, latest, an offset, a time such as 2027-01-31T12:00Z, 2h for so
+    /// long ago, or -N for the last N offsets.
     #[arg(long, value_name = "POSITION", default_value = "earliest", value_parser = Start::parse, allow_negative_numbers = true)]
     from: Start,
     /// Read only this partition. May be repeated.
@@ -44,7 +45,7 @@ pub(super) struct Arguments {
     #[arg(long)]
     until_end: bool,
     /// Stop when no record has come for so long. That is a failure if --count or --until-end is not reached.
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", value_parser = typed::seconds)]
     timeout: Option<u64>,
     /// With read_committed, aborted transactions are left out, and an open one holds back what follows it.
     #[arg(long, value_name = "LEVEL", value_enum, default_value = "read_committed")]
@@ -53,7 +54,7 @@ pub(super) struct Arguments {
     format: FormatArguments,
     /// How long to keep trying after the connection to the node is lost and, with --until-end, while records cannot be
     /// read.
-    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = typed::seconds)]
     retry_for: u64,
 }
 
@@ -75,6 +76,8 @@ struct Consumer<'a> {
     arguments: &'a Arguments,
     out: BufWriter<StdoutLock<'static>>,
     encoding: Encoding,
+    /// The topic's full name, once the node has told it.
+    full_name: Option<String>,
     /// The partitions that are still read.
     cursors: BTreeMap<i32, Cursor>,
     printed: u64,
@@ -103,20 +106,27 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output
         (false, true) => Encoding::Escaped,
         (false, false) => Encoding::Raw,
     };
-    let out = BufWriter::new(io::stdout().lock());
     let idle_since = Instant::now();
-    let mut consumer = Consumer { arguments, out, encoding, cursors: BTreeMap::new(), printed: 0, idle_since };
-    match consumer.open(remote).await? {
-        Some(reading) => consumer.follow(remote, &reading).await,
-        None => consumer.time_out(),
-    }
+    let mut consumer = Consumer {
+        arguments,
+        out: BufWriter::new(io::stdout().lock()),
+        encoding,
+        full_name: None,
+        cursors: BTreeMap::new(),
+        printed: 0,
+        idle_since,
+    };
+    let Some(reading) = consumer.open(remote).await? else { return consumer.time_out() };
+    consumer.full_name = out.topics().only();
+    out.name_topics();
+    consumer.follow(remote, &reading).await
 }
 
 impl Start {
-    fn parse(text: &str) -> Result<Self, InvalidPosition> {
+    fn parse(text: &str) -> Result<Self, String> {
         match text.parse::<Offset>() {
             Ok(offset @ ..0) => Ok(Start::Last(offset.saturating_neg())),
-            _ => text.parse().map(Start::At),
+            _ => dates::position(text).map(Start::At),
         }
     }
 }
@@ -163,7 +173,7 @@ impl Consumer<'_> {
         remote.insist(&OpenToRead { topic: self.arguments.topic.clone(), partitions, from, is_read_committed }).await
     }
 
-    fn begin(&mut self, &Located { partition, first, offset, end }: &Located, start: Start) {
+    fn begin(&mut self, &Located { partition, first, offset, end, behind_quarantine, .. }: &Located, start: Start) {
         let (next, awaited) = match start {
             Start::Last(count) => (end.saturating_sub(count).max(first), None),
             Start::At(Position::LATEST) => (offset, None),
@@ -173,6 +183,17 @@ impl Consumer<'_> {
             && wanted < first
         {
             complain(&format!("partition {partition} begins at offset {first}: earlier records have been deleted"));
+        }
+        if let Some(Position::Offset(wanted)) = awaited
+            && wanted > end
+        {
+            complain(&format!("partition {partition} ends at offset {end}, so it has no offset {wanted} yet"));
+        }
+        if behind_quarantine > 0 {
+            complain(&format!(
+                "a quarantine holds back {} of partition {partition}: see `waybill contract holds`",
+                count(behind_quarantine, "further offset")
+            ));
         }
         let end = if self.arguments.until_end { end } else { Offset::MAX };
         self.cursors.insert(partition, Cursor { next, end, awaited, stalled: None });
@@ -242,7 +263,13 @@ impl Consumer<'_> {
                 }
                 let is_wanted = written.is_ok() && Some(self.printed) != self.arguments.count;
                 if is_wanted && cursor.admits(record.offset, record.timestamp_ms) {
-                    written = self.arguments.format.write(&mut self.out, self.encoding, index, record);
+                    written = self.arguments.format.write(
+                        &mut self.out,
+                        self.encoding,
+                        self.full_name.as_deref(),
+                        index,
+                        record,
+                    );
                     self.printed += 1;
                 }
             };

@@ -2,15 +2,21 @@
 
 mod change;
 mod consume;
+mod encoding;
 mod input;
 mod partitioner;
 mod print;
 mod produce;
+mod record;
 mod show;
+
+pub(super) use change::warn_of;
 
 use super::{CliError, NodeArguments, Output, runtime};
 use bytes::Bytes;
+use std::collections::HashMap;
 use std::time::Duration;
+use waybill_admin::typed;
 use waybill_types::hex;
 
 #[derive(Debug, clap::Args)]
@@ -25,7 +31,7 @@ pub(super) struct Arguments {
 enum TopicCommand {
     /// Create a topic.
     #[command(after_help = "Examples:
-  waybill topic create orders --partitions 6 --set retention.ms=604800000
+  waybill topic create orders --partitions 6 --set retention.ms=7d
   waybill topic create documents --set waybill.content=files --if-not-exists")]
     Create(change::CreateArguments),
     /// List your topics, and those that partners share with you.
@@ -53,12 +59,16 @@ enum TopicCommand {
     /// A topic that does not exist is created, as for any producer. A record with a key goes to the partition that
     /// Kafka's Java client would choose. Others go to one partition after the other, a batch at a time.
     ///
+    /// Lines end with LF or CRLF. A byte-order mark selects UTF-8 or UTF-16, and blank lines at the end are left out.
+    /// With --delimiter or --whole, every byte is data.
+    ///
     /// After a broken connection, no record is lost, repeated or reordered. If the command gives up, it says which were
     /// written.
     #[command(after_help = r"Examples:
   echo 'one book' | waybill topic produce orders
   waybill topic produce acme.orders --key-separator '\t' --header source=shop < orders.tsv
-  waybill topic produce scans --whole --key 4711 < scan.png")]
+  waybill topic produce scans --whole --key 4711 < scan.png
+  waybill topic consume orders --until-end --json | waybill topic produce copy --from-json")]
     Produce(produce::Arguments),
     /// Print a topic's records, and wait for more.
     ///
@@ -78,7 +88,7 @@ enum TopicCommand {
 pub(super) fn run(Arguments { command, node }: Arguments, out: &Output) -> Result<(), CliError> {
     let runtime = runtime()?;
     let done = runtime.block_on(async {
-        let remote = &mut node.connect().await?;
+        let remote = &mut node.connect().await?.telling(out);
         match command {
             TopicCommand::Create(arguments) => change::create(remote, arguments, out).await,
             TopicCommand::List => show::list(remote, out).await,
@@ -91,12 +101,28 @@ pub(super) fn run(Arguments { command, node }: Arguments, out: &Output) -> Resul
     });
     // Do not wait for the runtime's threads, since one may still be blocked on standard input.
     runtime.shutdown_timeout(Duration::ZERO);
-    done.map_err(|error| CliError::Escaped(Box::new(error)))
+    done.map_err(CliError::escaped)
 }
 
 fn name_and_value(text: &str) -> Result<(String, String), &'static str> {
     let pair = text.split_once('=').filter(|(name, _)| !name.is_empty());
     pair.map(|(name, value)| (name.into(), value.into())).ok_or("write NAME=VALUE")
+}
+
+/// Parses a topic's setting, whose value may have a unit, as in `retention.ms=30d`.
+pub(super) fn setting(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = name_and_value(text)?;
+    let value = typed::setting(&name, &value);
+    Ok((name, value))
+}
+
+/// Refuses a name that an option is given with two values, one of which would be dropped.
+pub(super) fn check_once(option: &str, pairs: &[(String, String)]) -> Result<(), CliError> {
+    let mut values = HashMap::new();
+    match pairs.iter().find(|(name, value)| values.insert(name, value).is_some_and(|earlier| earlier != value)) {
+        Some((name, _)) => Err(CliError::Usage(format!("{option} gives {name} two values: leave one out"))),
+        None => Ok(()),
+    }
 }
 
 /// Parses a delimiter or separator with backslash escapes. They are needed because a shell cannot pass a zero byte, and

@@ -46,24 +46,33 @@ pub(super) enum Encoding {
 }
 
 #[derive(Serialize)]
-struct Line {
+struct Line<'a> {
     partition: i32,
     offset: i64,
     timestamp_ms: i64,
     key: Option<Data>,
     value: Option<Data>,
     headers: Vec<(Data, Option<Data>)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    full_name: Option<&'a str>,
 }
 
 impl FormatArguments {
-    pub fn write(&self, out: &mut impl Write, encoding: Encoding, partition: i32, record: Record) -> io::Result<()> {
+    pub fn write(
+        &self,
+        out: &mut impl Write,
+        encoding: Encoding,
+        full_name: Option<&str>,
+        partition: i32,
+        record: Record,
+    ) -> io::Result<()> {
         let content = |out: &mut dyn Write, bytes: Option<&Bytes>| match (encoding, bytes) {
             (_, None) => Ok(()),
             (Encoding::Raw, Some(bytes)) => out.write_all(bytes),
             (_, Some(bytes)) => out.write_all(escaped(bytes).as_bytes()),
         };
         if let Encoding::Json = encoding {
-            return writeln!(out, "{}", json(partition, record)?);
+            return writeln!(out, "{}", json(full_name, partition, record)?);
         }
         for (place, field) in self.print.iter().enumerate() {
             out.write_all(if place == 0 { &[] } else { &self.separator })?;
@@ -98,9 +107,13 @@ fn escaped(bytes: &[u8]) -> String {
     text
 }
 
-fn json(partition: i32, Record { offset, timestamp_ms, key, value, headers }: Record) -> serde_json::Result<String> {
+fn json(
+    full_name: Option<&str>,
+    partition: i32,
+    Record { offset, timestamp_ms, key, value, headers }: Record,
+) -> serde_json::Result<String> {
     let headers = headers.into_iter().map(|(name, value)| (Data(name), value.map(Data))).collect();
-    let line = Line { partition, offset, timestamp_ms, key: key.map(Data), value: value.map(Data), headers };
+    let line = Line { partition, offset, timestamp_ms, key: key.map(Data), value: value.map(Data), headers, full_name };
     serde_json::to_string(&line).map(harmless_json)
 }
 
@@ -117,7 +130,7 @@ mod tests {
         let format = FormatArguments { print, separator: " ".into(), delimiter: "".into() };
         let printed = |encoding| {
             let mut out = Vec::new();
-            format.write(&mut out, encoding, 0, record.clone()).unwrap();
+            format.write(&mut out, encoding, None, 0, record.clone()).unwrap();
             String::from_utf8(out).unwrap()
         };
         let shown = r"ü\u{1b}[2J\u{9b}\u{202e}\u{7f}\r\n";

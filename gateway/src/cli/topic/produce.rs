@@ -3,8 +3,9 @@
 //! It has one request in flight, and repeats its batches unchanged until their partitions have answered. A partition
 //! accepts each batch only once, so no record is lost, duplicated or reordered.
 
-use super::input::{Input, InputError, find};
+use super::input::{Framing, Input, InputError, find};
 use super::partitioner::partition_of;
+use super::record::NewRecord;
 use super::{name_and_value, unescaped};
 use crate::cli::output::remark;
 use crate::cli::remote::{Remote, RemoteError, malformed};
@@ -20,6 +21,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, Instant, SystemTime};
 use waybill_admin::operations::records::{Obstacle, OpenToWrite, Write, WriteBatches, Writing, Written};
 use waybill_admin::operations::search::Data;
+use waybill_admin::typed;
 use waybill_protocol::batch::build::Builder;
 use waybill_protocol::text::{grouped, plain};
 use waybill_types::Offset;
@@ -29,9 +31,10 @@ use waybill_types::plural::count;
 const REQUEST_BYTES: usize = 1 << 20;
 /// The most bytes that a batch's header and its sealing add, which count against `max.message.bytes`.
 const BATCH_OVERHEAD_BYTES: usize = 256;
-/// The most bytes that a record's lengths and deltas take. The next constant is the same bound for each header.
-const RECORD_OVERHEAD_BYTES: usize = 36;
-const HEADER_OVERHEAD_BYTES: usize = 10;
+/// JSON takes at most this many bytes for one byte of a record, as in `\u0000`.
+const JSON_BYTES_PER_BYTE: usize = 6;
+/// Room for the names of the fields in a line of JSON.
+const JSON_OVERHEAD_BYTES: usize = 1 << 10;
 /// How long refused batches are retried silently. A partition that is starting or moving refuses batches for a moment.
 const QUIET_FOR: Duration = Duration::from_secs(3);
 const QUIET_PAUSE: Duration = Duration::from_millis(100);
@@ -56,23 +59,28 @@ pub(super) struct Arguments {
     /// Send everything to this partition, whatever the keys.
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// What ends a record in the input. It can have the same escapes.
-    #[arg(long, value_name = "TEXT", default_value = r"\n", value_parser = not_empty, allow_hyphen_values = true)]
-    delimiter: Bytes,
+    /// Exactly these bytes end a record, in place of a line's end. It can have the same escapes.
+    #[arg(long, value_name = "TEXT", value_parser = not_empty, allow_hyphen_values = true)]
+    delimiter: Option<Bytes>,
     /// Send all of the input as one record, byte for byte.
     #[arg(long, conflicts_with_all = ["delimiter", "key_separator"])]
     whole: bool,
+    /// Each line is a record as `topic consume --json` prints it, whose key, value, headers and timestamp are kept.
+    #[arg(long, conflicts_with_all = ["keys", "delimiter", "whole", "tombstones"])]
+    from_json: bool,
+    /// With --from-json, send each record to the partition that its line names, whatever its key.
+    #[arg(long, requires = "from_json", conflicts_with_all = ["partition", "keys", "delimiter", "whole", "tombstones"])]
+    keep_partitions: bool,
     /// Send an empty value as null, which deletes its key from a compacted topic.
     #[arg(long)]
     tombstones: bool,
     /// How long to keep trying after the connection to the node is lost, or while it cannot take the records.
-    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = typed::seconds)]
     retry_for: u64,
 }
 
 struct Producer<'a> {
     arguments: &'a Arguments,
-    headers: Vec<(&'a str, String)>,
     writing: Writing,
     /// The batches of the next request, by partition.
     gathered: BTreeMap<i32, Gathered>,
@@ -115,7 +123,11 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output
     if stdin().is_terminal() {
         remark("Type the records. Ctrl-D ends the input.");
     }
-    let mut input = Input::stdin((!arguments.whole).then(|| arguments.delimiter.clone()));
+    let mut input = Input::stdin(match &arguments.delimiter {
+        Some(delimiter) => Framing::Delimited(delimiter.clone()),
+        None if arguments.whole => Framing::Whole,
+        None => Framing::Lines,
+    });
     // Wait for input first, so that empty input creates no topic.
     if !input.begins().await.map_err(|error| CliError::Input("the input", error))? {
         return report(&arguments.topic, &BTreeMap::new(), out);
@@ -127,7 +139,6 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output
     }
     let mut producer = Producer {
         arguments,
-        headers: arguments.header.iter().map(|(name, value)| (name.as_str(), value.clone())).collect(),
         // Producer ids are consecutive, so a series of commands with one record each is also spread over the
         // partitions.
         turn: writing.producer_id as u32 as usize,
@@ -141,6 +152,12 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output
     let done = producer.send_all(remote, &mut input).await;
     if done.is_ok() || !producer.written.is_empty() {
         report(&arguments.topic, &producer.written, out)?;
+    }
+    if let (Ok(()), blank @ 1..) = (&done, input.blank_lines_at_end()) {
+        remark(&format!(
+            r"Left out {} at the end of the input, which --delimiter '\n' would send.",
+            count(blank, "blank line")
+        ));
     }
     done
 }
@@ -165,71 +182,97 @@ fn report(topic: &str, written: &BTreeMap<i32, Tally>, out: &Output) -> Result<(
 impl Producer<'_> {
     async fn send_all(&mut self, remote: &mut Remote, input: &mut Input) -> Result<(), CliError> {
         let limit = self.writing.batch_bytes_limit;
-        let header_bytes: usize =
-            self.headers.iter().map(|(name, value)| name.len() + value.len() + HEADER_OVERHEAD_BYTES).sum();
+        let line_limit =
+            if self.arguments.from_json { JSON_BYTES_PER_BYTE * limit + JSON_OVERHEAD_BYTES } else { limit };
         loop {
-            let next = match input.next(limit).now_or_never() {
+            let next = match input.next(line_limit).now_or_never() {
                 Some(next) => next,
                 None => {
                     self.send(remote).await?;
-                    input.next(limit).await
+                    input.next(line_limit).await
                 }
             };
-            let (key, value) = match self.parse(next) {
+            let record = match self.parse(next) {
                 Ok(Some(record)) => record,
                 end => {
                     self.send(remote).await?;
                     return end.map(drop).map_err(|reason| self.failure(RemoteError::Refused(reason), &[]));
                 }
             };
-            let bytes = RECORD_OVERHEAD_BYTES + header_bytes + key.as_ref().map_or(0, Bytes::len) + value.len();
-            let batch_bytes = self.gathered.get(&self.partition(key.as_deref())).map_or(0, |batch| batch.bytes);
+            let bytes = record.bytes_max();
+            let batch_bytes = self.gathered.get(&self.partition(&record)).map_or(0, |batch| batch.bytes);
             if self.gathered_bytes + bytes > REQUEST_BYTES || BATCH_OVERHEAD_BYTES + batch_bytes + bytes > limit {
                 self.send(remote).await?;
             }
-            self.gather(key.as_deref(), &value, bytes);
+            self.gather(&record);
         }
     }
 
-    /// Splits a line into its key and value. The error says why no more of the input can be sent.
-    fn parse(&self, next: Result<Option<Bytes>, InputError>) -> Result<Option<(Option<Bytes>, Bytes)>, String> {
-        let Arguments { key, key_hex, key_separator, .. } = self.arguments;
-        let number = || grouped(self.taken + 1);
+    /// Turns a piece of the input into a record. The error says why no more of the input can be sent.
+    fn parse(&self, next: Result<Option<Bytes>, InputError>) -> Result<Option<NewRecord>, String> {
+        let Arguments { from_json, header, .. } = self.arguments;
+        let place = || format!("record {} of the input", grouped(self.taken + 1));
         let line = next.map_err(|error| match error {
             InputError::Unreadable(error) => format!("the input cannot be read: {error}"),
             InputError::TooLarge => format!(
-                "record {} of the input is larger than the topic's max.message.bytes, {}: raise that, or use `waybill file send`",
-                number(),
+                "{} is larger than the topic's max.message.bytes, {}: raise that, or use `waybill file send`",
+                place(),
                 self.writing.batch_bytes_limit
             ),
         })?;
         let Some(line) = line else { return Ok(None) };
-        let Some(separator) = key_separator else {
-            let key = key.as_ref().map(|key| Bytes::copy_from_slice(key.as_bytes()));
-            return Ok(Some((key.or_else(|| key_hex.as_ref().map(|key| key.0.clone())), line)));
+        let record = if *from_json { self.parse_json(&line) } else { self.parse_text(line) };
+        let mut record = record.map_err(|fault| format!("{} {fault}", place()))?;
+        record.headers.extend(header.iter().map(|(name, value)| (name.clone().into(), Some(value.clone().into()))));
+        Ok(Some(record))
+    }
+
+    fn parse_text(&self, line: Bytes) -> Result<NewRecord, String> {
+        let Arguments { key, key_hex, key_separator, tombstones, .. } = self.arguments;
+        let (key, value) = match key_separator {
+            Some(separator) => {
+                let at = find(&line, separator).ok_or("has no key separator")?;
+                (Some(line.slice(..at)), line.slice(at + separator.len()..))
+            }
+            None => {
+                let key = key.as_ref().map(|key| Bytes::copy_from_slice(key.as_bytes()));
+                (key.or_else(|| key_hex.as_ref().map(|key| key.0.clone())), line)
+            }
         };
-        let at =
-            find(&line, separator).ok_or_else(|| format!("record {} of the input has no key separator", number()))?;
-        Ok(Some((Some(line.slice(..at)), line.slice(at + separator.len()..))))
+        Ok(NewRecord { key, value: (!value.is_empty() || !tombstones).then_some(value), ..NewRecord::default() })
     }
 
-    fn partition(&self, key: Option<&[u8]>) -> i32 {
+    fn parse_json(&self, line: &[u8]) -> Result<NewRecord, String> {
+        let record = NewRecord::from_json(line);
+        let record = record.map_err(|error| format!("is not a line of `waybill topic consume --json`: {error}"))?;
         let count = self.writing.partition_count;
-        let usual = || key.map_or((self.turn % count) as i32, |key| partition_of(key, count));
-        self.arguments.partition.unwrap_or_else(usual)
+        match record.partition {
+            _ if !self.arguments.keep_partitions => Ok(NewRecord { partition: None, ..record }),
+            Some(index) if usize::try_from(index).is_ok_and(|index| index < count) => Ok(record),
+            Some(index) => Err(format!("is from partition {index}, which the topic lacks: see `waybill topic alter`")),
+            None => Err("names no partition".into()),
+        }
     }
 
-    fn gather(&mut self, key: Option<&[u8]>, value: &[u8], bytes: usize) {
-        let now_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
-        let value = (!value.is_empty() || !self.arguments.tombstones).then_some(value);
-        let partition = self.partition(key);
-        let new = || Gathered { builder: Builder::new(now_ms), records: 0, bytes: 0 };
+    fn partition(&self, record: &NewRecord) -> i32 {
+        let count = self.writing.partition_count;
+        let usual = || record.key.as_ref().map_or((self.turn % count) as i32, |key| partition_of(key, count));
+        self.arguments.partition.or(record.partition).unwrap_or_else(usual)
+    }
+
+    fn gather(&mut self, record: &NewRecord) {
+        let now_ms = || SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
+        let time_ms = record.timestamp_ms.unwrap_or_else(now_ms);
+        let partition = self.partition(record);
+        let new = || Gathered { builder: Builder::new(time_ms), records: 0, bytes: 0 };
         let batch = self.gathered.entry(partition).or_insert_with(new);
-        let builder = std::mem::replace(&mut batch.builder, Builder::new(now_ms));
-        batch.builder = builder.record_with_headers(now_ms, key, value, &self.headers);
+        let builder = std::mem::replace(&mut batch.builder, Builder::new(time_ms));
+        let headers = record.headers.iter().map(|(name, value)| (&name[..], value.as_deref()));
+        batch.builder =
+            builder.record_with_any_headers(time_ms, record.key.as_deref(), record.value.as_deref(), headers);
         batch.records += 1;
-        batch.bytes += bytes;
-        self.gathered_bytes += bytes;
+        batch.bytes += record.bytes_max();
+        self.gathered_bytes += record.bytes_max();
         self.taken += 1;
     }
 

@@ -28,7 +28,7 @@ pub(super) async fn list(remote: &mut Remote, out: &Output) -> Result<(), CliErr
             it.owner,
             it.content,
             it.partition_count.to_string(),
-            stored_size(it.stored_bytes, it.is_unreadable),
+            stored_size(it.stored_bytes, it.is_unreadable, it.partitions_elsewhere),
             readers,
             writers,
         ]
@@ -63,10 +63,11 @@ fn facts(Description { summary, created_ms, ordering, unaccepted, .. }: &Descrip
     };
     let facts = [
         ("Topic", summary.topic.clone()),
+        ("Full name", or_dash(Some(&summary.full_name).filter(|name| !name.is_empty()))),
         ("Owner", summary.owner.clone()),
         ("Created", utc(*created_ms)),
         ("Content", summary.content.clone()),
-        ("Stored", stored_size(summary.stored_bytes, summary.is_unreadable)),
+        ("Stored", stored_size(summary.stored_bytes, summary.is_unreadable, summary.partitions_elsewhere)),
         ("Readers", partners(&summary.readers)),
         ("Writers", partners(&summary.writers)),
         ("Ordering", ordering.clone()),
@@ -79,7 +80,7 @@ fn partition(it: Partition) -> [String; 6] {
         it.partition.to_string(),
         or_dash(it.first_offset),
         or_dash(it.next_offset),
-        stored_size(it.stored_bytes, it.is_unreadable),
+        stored_size(it.stored_bytes, it.is_unreadable, it.next_offset.is_none().into()),
         Vec::from_iter(it.sequenced_by).join(","),
         it.obstacle.map_or(it.state.clone(), |why| format!("{}: {why}", it.state)),
     ]

@@ -29,6 +29,8 @@ pub(crate) enum ActionError {
     UnknownSetting(String),
     #[error("{0}.")]
     InvalidPosition(#[from] InvalidPosition),
+    #[error("{0}.")]
+    InvalidTime(String),
     #[error("Give a name, a prefix such as lab-*, or * for all.")]
     NoResource,
     #[error("“{0}” is not an IP address.")]
@@ -39,6 +41,8 @@ pub(crate) enum ActionError {
     UnknownAction,
     #[error("The form's {0} is unknown. Reload the page.")]
     UnknownChoice(&'static str),
+    #[error("Nothing was deleted, because {0} has changed since the page was shown. Look at it again.")]
+    ChangedSinceShown(String),
 
     // The node has refused.
     /// The user is not signed in, or may not see the topic.

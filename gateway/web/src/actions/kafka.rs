@@ -2,14 +2,16 @@
 
 use super::{
     ADD_PARTITIONS, ActionError, CONFIGURE_TOPIC, CREATE_ACL, CREATE_TOPIC, DELETE_ACL, DELETE_GROUP, DELETE_TOPIC,
-    DELETE_USER, Done, RESET_OFFSETS, SET_PASSWORD, execute,
+    DELETE_USER, Done, PREVIEW_OFFSETS, RESET_OFFSETS, SET_PASSWORD, execute,
 };
 use crate::request::{Fields, link};
 use crate::viewer::Viewer;
 use std::fmt::Debug;
 use std::sync::Arc;
+use waybill_admin::groups::topics_with_offsets;
 use waybill_admin::operations::passwords::SetPassword;
 use waybill_admin::operations::{acls, groups, topics};
+use waybill_admin::typed::{self, Zone};
 use waybill_broker::access::CLUSTER;
 use waybill_broker::broker::Broker;
 use waybill_ledger::organisation::{Acl, AclOperation, PatternKind, ResourceKind};
@@ -35,11 +37,12 @@ pub(super) async fn perform(
         CONFIGURE_TOPIC => {
             let name = form.text("setting").trim();
             let value = Some(form.text("value").trim()).filter(|it| !it.is_empty());
+            let value = value.map(|value| typed::setting(name, value));
             // Refuse unknown settings here. Kafka lets one be deleted, and the page would then report a change.
             known_setting(name).map_err(ActionError::UnknownSetting)?;
-            let settings = vec![(name.into(), value.map(Into::into))];
+            let settings = vec![(name.into(), value.clone())];
             execute(broker, viewer, topics::Configure { topic: topic.into(), settings }).await?;
-            format!("{name} of {topic} is now {}.", value.unwrap_or("the default"))
+            format!("{name} of {topic} is now {}.", value.as_deref().unwrap_or("the default"))
         }
         ADD_PARTITIONS => {
             let partitions = form.number("partitions")?;
@@ -50,16 +53,38 @@ pub(super) async fn perform(
             return Err(ActionError::DeletionUnconfirmed(topic.into()));
         }
         DELETE_TOPIC => {
+            if viewer.topic(topic).is_ok_and(|named| was_other_shown(form, named.topic.id)) {
+                return Err(ActionError::ChangedSinceShown(topic.into()));
+            }
             execute(broker, viewer, topics::Delete { topic: topic.into(), is_applied: true }).await?;
             next = Some("/ui/topics".into());
             format!("Deleted the topic {topic}.")
         }
+        PREVIEW_OFFSETS => {
+            let to = typed::position(form.text("to"), Zone::Utc, broker.ledgers.now_ms());
+            let reset = groups::Reset {
+                group: group.into(),
+                topic: topic.into(),
+                partition: form.optional("partition")?,
+                to: to.map_err(ActionError::InvalidTime)?.parse()?,
+                offsets: Default::default(),
+                is_share_group: false,
+                is_applied: false,
+            };
+            let moves = execute(broker, viewer, reset).await?;
+            next =
+                moves.offsets().map(|offsets| link("/ui/group", &[("name", group), ("reset", &offsets.to_string())]));
+            [vec!["Nothing is saved yet: check the offsets below.".into()], moves.adjustments()].concat().join(" ")
+        }
         RESET_OFFSETS => {
-            let partition = form.optional("partition")?;
-            let to = form.text("to").trim().parse()?;
-            let reset = groups::Reset { group: group.into(), topic: topic.into(), partition, to, is_applied: true };
-            execute(broker, viewer, reset).await?;
-            format!("Reset the offsets of {group} in {topic}, to those shown below.")
+            let offsets = form.text("offsets").parse().map_err(|_| ActionError::UnknownChoice("offsets"))?;
+            let reset = groups::Reset::exactly(group, offsets);
+            let done = format!("Reset the offsets of {group} in {}, to those shown below.", reset.topic);
+            next = Some(link("/ui/group", &[("name", group)]));
+            [vec![done], execute(broker, viewer, reset).await?.adjustments()].concat().join(" ")
+        }
+        DELETE_GROUP if was_other_shown(form, topics_with_offsets(broker, group)) => {
+            return Err(ActionError::ChangedSinceShown(group.into()));
         }
         DELETE_GROUP => {
             execute(broker, viewer, groups::Delete { group: group.into() }).await?;
@@ -87,6 +112,11 @@ pub(super) async fn perform(
     Ok(Done { next, ..sentence.into() })
 }
 
+/// Whether the form says that its page has shown something else than what would be deleted now.
+fn was_other_shown(form: &Fields, now: impl ToString) -> bool {
+    !form.text("shown").is_empty() && form.text("shown") != now.to_string()
+}
+
 async fn create_acl(broker: &Arc<Broker>, viewer: &Viewer, acl: Acl) -> Result<String, ActionError> {
     let mut sentence = String::from("Added the ACL.");
     if let Some(user) = acl.principal.strip_prefix("User:").filter(|user| *user != "*")
@@ -108,7 +138,10 @@ fn new_topic(form: &Fields) -> Result<topics::Create, ActionError> {
         partitions: form.optional("partitions")?,
         replication_factor: None,
         may_exist: false,
-        settings: settings.into_iter().map(|(name, value)| (name.trim().into(), value.trim().into())).collect(),
+        settings: settings
+            .into_iter()
+            .map(|(name, value)| (name.trim().into(), typed::setting(name.trim(), value.trim())))
+            .collect(),
     })
 }
 

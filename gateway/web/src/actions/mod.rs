@@ -34,6 +34,7 @@ pub(crate) const CREATE_TOPIC: &str = "/ui/topics/create";
 pub(crate) const CONFIGURE_TOPIC: &str = "/ui/topics/configure";
 pub(crate) const ADD_PARTITIONS: &str = "/ui/topics/partitions";
 pub(crate) const DELETE_TOPIC: &str = "/ui/topics/delete";
+pub(crate) const PREVIEW_OFFSETS: &str = "/ui/groups/preview-reset";
 pub(crate) const RESET_OFFSETS: &str = "/ui/groups/reset";
 pub(crate) const DELETE_GROUP: &str = "/ui/groups/delete";
 pub(crate) const SET_PASSWORD: &str = "/ui/users/password";

@@ -2,10 +2,11 @@
 
 use super::{Page, Visit};
 use crate::pages::lists::{List, search};
-use crate::pages::widgets::{Tone, badge, count, group_link, section, span, text, topic_link};
+use crate::pages::widgets::{Tone, badge, group_link, section, span, text, topic_link};
 use maud::{Markup, html};
 use std::cmp::Reverse;
 use std::sync::Arc;
+use waybill_admin::groups::TotalLag;
 use waybill_node::health;
 use waybill_observe::lag::{Backlog, Reader, Sample, Trend};
 
@@ -52,6 +53,7 @@ pub(super) fn list(visit: &Visit, id: &str, backlogs: &[Arc<Backlog>], empty: &s
     list.table(["Reader", "Topic", "Unread", "Behind by", "Trend"], empty, |backlog| {
         let is_offline = is_offline(&backlog.reader);
         let trend = match backlog.trend(visit.now_ms) {
+            _ if backlog.is_unknown() => badge(Tone::Warning, "unknown"),
             _ if backlog.records == 0 => badge(Tone::Good, "up to date"),
             Trend::Growing => badge(Tone::Warning, "growing"),
             // An offline partner counts as stalled even if its backlog is not growing, because retention advances the
@@ -69,8 +71,8 @@ pub(super) fn list(visit: &Visit, id: &str, backlogs: &[Arc<Backlog>], empty: &s
                 @if is_offline { " " (badge(Tone::Bad, "offline")) }
             },
             topic_link(&backlog.topic_name),
-            html! { (count(backlog.records, "record")) },
-            html! { (span(backlog.age(visit.now_ms).as_millis() as u64)) },
+            html! { (TotalLag::of(backlog)) },
+            html! { @if backlog.is_unknown() { "unknown" } @else { (span(backlog.age(visit.now_ms).as_millis() as u64)) } },
             html! {
                 svg.trend width=(CHART_WIDTH) height=(CHART_HEIGHT) aria-hidden="true" {
                     path d=(chart(&backlog.history, visit.now_ms)) {}

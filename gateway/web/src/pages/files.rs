@@ -35,7 +35,7 @@ pub(crate) async fn load(broker: &Broker, viewer: &Viewer, query: &Fields) -> Op
         Listing { prefix: query.text("prefix"), delimiter: "/", after: query.text("after"), limit: ROWS_PER_PAGE };
     let loading = async {
         let topic = open(broker, viewer, &named).await?;
-        let page = topic.list(listing).await.map_err(unavailable)?;
+        let page = topic.list_as_typed(listing).await.map_err(unavailable)?;
         Ok((topic, page))
     };
     Some(timeout(LIST_WITHIN, loading).await.unwrap_or_else(|_| Err("The node is still reading their names.".into())))

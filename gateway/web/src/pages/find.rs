@@ -13,6 +13,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use maud::{Markup, html};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
+use waybill_admin::typed::{self, Counted, Zone};
 use waybill_broker::exchange::search::{Criteria, Data, Matched, Omission, Progress, Search, Step};
 use waybill_types::hex;
 
@@ -45,7 +46,7 @@ pub(crate) async fn load(
     viewer: &Viewer,
     query: &Fields,
 ) -> Result<Option<Searched>, String> {
-    let criteria = criteria(query)?;
+    let criteria = criteria(query, broker.ledgers.now_ms())?;
     if criteria.is_empty() {
         return Ok(None);
     }
@@ -160,7 +161,7 @@ fn rows(topic: &str, batch: &Matched) -> impl Iterator<Item = (String, [Markup; 
     })
 }
 
-fn criteria(query: &Fields) -> Result<Criteria, String> {
+fn criteria(query: &Fields, now_ms: u64) -> Result<Criteria, String> {
     let given = |name| Some(query.text(name)).filter(|value| !value.is_empty());
     let key = match given("key") {
         Some(digits) if query.text("key-is") == "hex" => {
@@ -168,13 +169,16 @@ fn criteria(query: &Fields) -> Result<Criteria, String> {
         }
         key => key.map(Data::from),
     };
-    let unclear = |advice| format!("For the period, {advice}.");
+    let time = |name, counted, parse: fn(&str) -> Result<u64, String>| {
+        let read = given(name).map(|text| parse(&typed::time(text, counted, Zone::Utc, now_ms)?));
+        read.transpose().map_err(|advice| format!("For the period, {advice}."))
+    };
     Ok(Criteria {
         key,
         headers: given("header").map(Criteria::parse_header).into_iter().collect(),
         text: given("text").map(Data::from),
-        since_ms: given("since").map(Criteria::parse_since).transpose().map_err(unclear)?,
-        until_ms: given("until").map(Criteria::parse_until).transpose().map_err(unclear)?,
+        since_ms: time("since", Counted::Back, Criteria::parse_since)?,
+        until_ms: time("until", Counted::OnlyWithAgo, Criteria::parse_until)?,
     })
 }
 

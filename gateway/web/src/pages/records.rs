@@ -12,6 +12,7 @@ use maud::{Markup, html};
 use ring::hmac;
 use std::ops::Range;
 use subtle::ConstantTimeEq;
+use waybill_admin::typed::{self, Zone};
 use waybill_broker::exchange::browse::{Shown, Start, Window};
 use waybill_kafka::api::direct::records::why_unread;
 use waybill_protocol::error::Failure;
@@ -48,7 +49,8 @@ pub(crate) async fn load(
 ) -> Result<Browsed, String> {
     let session = viewer.session()?;
     let topic = query.text("topic");
-    let from = query.text("from").trim();
+    let from = typed::position(query.text("from"), Zone::Utc, broker.ledgers.now_ms());
+    let from = &*from.map_err(|reason| reason + ".")?;
     let partition: u32 = query.optional("partition")?.unwrap_or(0);
     let start = match (from.parse(), parse_utc(from)) {
         _ if from.is_empty() => Start::Before(query.optional("before")?.unwrap_or(Offset::MAX)),

@@ -71,7 +71,7 @@ pub(super) fn forms(visit: &Visit, named: &NamedTopic) -> Markup {
             })))
         }
         @if may(AclOperation::Delete) {
-            (panel("Delete", form(visit, DELETE_TOPIC, &hidden, html! {
+            (panel("Delete", form(visit, DELETE_TOPIC, &[hidden[0], ("shown", &named.topic.id.to_string())], html! {
                 label { "Type the topic's name" input name="confirmation" autocomplete="off" autocapitalize="none" required; }
                 button.danger { "Delete the topic and its records" }
             })))

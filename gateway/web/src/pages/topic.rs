@@ -23,6 +23,7 @@ pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavaila
     let browse = link(records::PATH, &[("topic", &named.name), ("partition", &shown.partition.to_string())]);
     let body = html! {
         (facts([
+            ("Full name", text(topic.full_name())),
             ("Owner", text(&topic.owner)),
             ("Created", date(topic.created_ms)),
             ("Stored", text(usage.stored())),

@@ -93,9 +93,12 @@ pub fn is_of_root(path: &Path) -> bool {
 pub fn keys_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut keys = Vec::new();
     for entry in entries(dir)? {
-        // Skip a directory that cannot be listed, such as `lost+found`: this process could not load keys from it
-        // anyway.
-        keys.extend(if entry.is_dir() { entries(&entry).unwrap_or_default() } else { vec![entry] });
+        if !entry.is_dir() {
+            keys.push(entry);
+        } else if !entry.ends_with("lost+found") {
+            let unlisted = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", entry.display()));
+            keys.extend(entries(&entry).map_err(unlisted)?);
+        }
     }
     keys.retain(|path| is_key(path));
     Ok(keys)

@@ -23,6 +23,9 @@ pub struct EvidenceQuery {
 pub struct Equivocation {
     /// The topic's name; `__system` for the system ledger.
     pub topic: String,
+    /// The topic's full name, such as `acme.orders`. The system ledger has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub full_name: Option<String>,
     /// The partition's index.
     pub partition: u32,
     /// The block that recorded it.
@@ -81,7 +84,10 @@ pub fn evidence<'a>(
 ) -> Result<impl Iterator<Item = Result<Equivocation, AuditError>> + 'a, AuditError> {
     let ledgers = match &query.topic {
         None => vec![None],
-        Some(topic) if *topic == LedgerId::SYSTEM.to_string() => vec![Some(LedgerId::SYSTEM)],
+        Some(topic) if *topic == LedgerId::SYSTEM.to_string() => match query.partition {
+            None | Some(0) => vec![Some(LedgerId::SYSTEM)],
+            Some(asked) => return Err(AuditError::UnknownPartition { topic: topic.clone(), partitions: 1, asked }),
+        },
         Some(topic) => super::ledgers(global, topic, query.partition)?.into_iter().map(Some).collect(),
     };
     let system = global.system();
@@ -148,6 +154,7 @@ fn told(global: &GlobalLedger, system: &SystemState, recorded: &RecordedEquivoca
     });
     Equivocation {
         topic,
+        full_name: global.topic_by_id(ledger.topic).map(|known| known.topic.full_name().to_string()),
         partition: ledger.partition,
         height: *height,
         recorded_ms: *time_ms,

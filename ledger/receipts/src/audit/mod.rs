@@ -16,7 +16,7 @@ pub use erasures::{Answer, Copies, answers};
 pub use evidence::{Equivocation, EvidenceQuery, Party, Vote, evidence, write_evidence_table};
 pub use partner_holds::HoldStory;
 pub use permissions::{Permission, PermissionQuery, permissions, write_permissions_table};
-pub use render::{write_json, write_table};
+pub use render::{IS_CUT, write_json, write_table};
 
 use crate::receipt::{reconcile, refusal};
 use serde::Serialize;
@@ -39,7 +39,7 @@ const REPORTS_PER_BATCH_MAX: usize = 64;
 /// Selects the batches to report on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
-    /// One topic's name, or `None` for all existing topics.
+    /// One topic's name, or `None` for all topics, the deleted ones last.
     pub topic: Option<String>,
     /// One partition of each selected topic, or `None` for all partitions.
     pub partition: Option<u32>,
@@ -103,6 +103,8 @@ pub struct Row {
     pub topic: String,
     /// The topic's owner.
     pub owner: String,
+    /// The topic's full name, such as `acme.orders`.
+    pub full_name: String,
     /// Whether another organisation has a topic of the same name, too.
     #[serde(skip)]
     pub is_ambiguous: bool,
@@ -234,7 +236,7 @@ pub fn query<'a>(global: &'a GlobalLedger, query: &Query) -> Result<Rows<'a>, Au
         None => {
             let mut topics: Vec<_> = system.topics().collect();
             topics.sort_by(|left, right| left.name.cmp(&right.name));
-            let all = topics.into_iter().flat_map(|topic| topic.ledgers());
+            let all = topics.into_iter().flat_map(|topic| topic.ledgers()).chain(global.deleted_ledgers(None));
             all.filter(|ledger| query.partition.is_none_or(|only| only == ledger.partition)).collect()
         }
     };
@@ -273,7 +275,7 @@ impl Iterator for Rows<'_> {
 
 impl<'a> Rows<'a> {
     /// Whether some of the offsets that are asked for lie before a cut.
-    fn is_cut(&self) -> bool {
+    pub fn is_cut(&self) -> bool {
         self.ledgers.iter().any(|ledger| self.global.cut_at(*ledger).next_offset > *self.asked.offsets.start())
     }
 
@@ -367,6 +369,7 @@ impl<'a> Rows<'a> {
             self.system.topics_named(&topic).nth(1).is_some() || self.system.roster().full_name(&topic).is_some();
         Ok(Row {
             is_ambiguous,
+            full_name: format!("{owner}.{topic}"),
             topic,
             owner,
             partition: ledger.partition,

@@ -58,6 +58,7 @@ impl HoldHistory {
                 let row = Permission {
                     unaccepted: None,
                     topic: topic.name.clone(),
+                    full_name: topic.full_name().to_string(),
                     owner: topic.owner.to_string(),
                     organisation: placed.partner.to_string(),
                     access: "hold",

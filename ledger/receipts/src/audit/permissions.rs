@@ -31,6 +31,8 @@ pub struct Permission {
     pub topic: String,
     /// The topic's owner.
     pub owner: String,
+    /// The topic's full name, such as `acme.orders`.
+    pub full_name: String,
     /// The organisation that had access.
     pub organisation: String,
     /// `own`, `read` or `write`; or `hold` for a period in which the owner paused some of the partner's access.
@@ -138,6 +140,7 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
         let from = utc(from);
         let until = until.map(utc);
         Some(Permission {
+            full_name: format!("{owner}.{topic}"),
             topic,
             owner: owner.to_string(),
             organisation: key.1.to_string(),
@@ -176,11 +179,10 @@ pub fn write_permissions_table(rows: &[Permission], out: &mut dyn Write) -> io::
         Column::rest("UNTIL (UTC)"),
     ]);
     writeln!(out, "{}", columns.heading())?;
-    for Permission { topic, owner, organisation, access, from, until, unaccepted, hold } in rows {
-        let topic = format!("{owner}.{topic}");
+    for Permission { full_name, organisation, access, from, until, unaccepted, hold, .. } in rows {
         let until = until.as_deref().unwrap_or("now");
         let remark = unaccepted.map(|why| format!(" ({why})")).unwrap_or_default();
-        writeln!(out, "{}{remark}", columns.row([&topic, organisation, access, from, &until]))?;
+        writeln!(out, "{}{remark}", columns.row([full_name, organisation, access, from, &until]))?;
         if let Some(hold) = hold {
             writeln!(out, "{:<32} {hold}", "")?;
         }

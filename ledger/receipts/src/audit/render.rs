@@ -13,11 +13,16 @@ const COLUMNS: Columns<4> = Columns([
     Column::rest("STORY"),
 ]);
 
+/// What an audit says if a cut has removed some of the rows that it asks for.
+pub const IS_CUT: &str =
+    "the ledger is cut at this node (ledger.retention or evidence.retention): deleted batches may be missing";
+
 /// Writes rows as a table: one line per batch, followed by its events for each organisation. Returns the number of
 /// batches.
 pub fn write_table(rows: Rows<'_>, out: &mut dyn Write) -> Result<u64, io::Error> {
     let mut count = 0;
     let is_cut = rows.is_cut();
+    let is_filtered = rows.asked.organisation.is_some() || rows.asked.passed.is_some();
     for row in rows {
         let row = row.map_err(io::Error::other)?;
         if count == 0 {
@@ -27,10 +32,9 @@ pub fn write_table(rows: Rows<'_>, out: &mut dyn Write) -> Result<u64, io::Error
         write_row(&row, out)?;
     }
     if is_cut {
-        writeln!(
-            out,
-            "the ledger is cut at this node (ledger.retention or evidence.retention): deleted batches may be missing"
-        )?;
+        writeln!(out, "{IS_CUT}")?;
+    } else if count == 0 && is_filtered {
+        writeln!(out, "no batch matches")?;
     } else if count == 0 {
         writeln!(out, "nothing was sent")?;
     }

@@ -1,6 +1,7 @@
 //! This module defines the errors of the commands that change grants, offers, requests and names.
 
 use waybill_ledger::full_name::FullName;
+use waybill_node::lookup::Ambiguity;
 use waybill_protocol::error::Failure;
 use waybill_types::access::TopicPattern;
 use waybill_types::{DecodeError, OrgId};
@@ -8,6 +9,9 @@ use waybill_types::{DecodeError, OrgId};
 /// Why an `AccessChange` failed. The text is for the operator, and names the remedy if there is one.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
+    /// The operator has given a plain name that several partners' topics have.
+    #[error(transparent)]
+    Ambiguous(#[from] Ambiguity),
     /// The operator has given a name that no organisation can have.
     #[error("{0}: {1}")]
     InvalidOrganisation(String, DecodeError),

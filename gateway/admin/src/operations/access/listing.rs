@@ -352,7 +352,7 @@ fn as_text(listed: &Listed) -> String {
 
 /// Reports who had permission to use topics, and when.
 pub(in crate::operations) async fn permissions(call: Call) -> Reply {
-    let mut asked = PermissionQuery { topic: call.topic(), at_ms: None };
+    let mut asked = PermissionQuery { topic: call.topic()?, at_ms: None };
     let mut json = false;
     for (name, value) in pairs(call.query()) {
         let read = match name {

@@ -18,9 +18,10 @@ use waybill_broker::broker::Broker;
 use waybill_ledger::full_name::FullName;
 use waybill_ledger::state_machine::Unaccepted;
 use waybill_node::ledgers::Ledgers;
+use waybill_node::lookup::{self, LookupError, Meant};
 use waybill_node::names::{Naming, events_topic};
 use waybill_node::policy::reachability::{NoPath, lacks_address};
-use waybill_node::{lookup, registry};
+use waybill_node::registry;
 use waybill_observe::detector::Signal;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::{
@@ -196,7 +197,10 @@ async fn change_access(naming: &Naming, change: AccessChange) -> Result<String, 
             addressed(ledgers, partner, offer(ledgers, topics, description)?)?
         }
         AccessChange::Withdraw { topics, partner } => {
-            addressed(ledgers, partner, withdraw(ledgers, own(ledgers, &topics)))?
+            let topics = own(ledgers, &topics);
+            let remaining = remaining_offers(ledgers, &topics, partner.as_deref());
+            let proposal = addressed(ledgers, partner, withdraw(ledgers, topics))?;
+            Proposal { done: proposal.done + &remaining, ..proposal }
         }
         AccessChange::Ask { owner, topics, write, purpose } => {
             let owner = organisation(owner)?;
@@ -207,7 +211,7 @@ async fn change_access(naming: &Naming, change: AccessChange) -> Result<String, 
             approve(ledgers, organisation(partner)?, own(ledgers, &topics), operation(write), until)?
         }
         AccessChange::Decline { partner, topics, write, reason } => {
-            decline(organisation(partner)?, own(ledgers, &topics), operation(write), reason)
+            decline(ledgers, organisation(partner)?, own(ledgers, &topics), operation(write), reason)
         }
         AccessChange::Consent { owner, topic, withdraw } => {
             consent(ledgers, partners_topic(naming, owner, topic)?, !withdraw)?
@@ -242,6 +246,19 @@ fn withdraw(ledgers: &Ledgers, topics: TopicPattern) -> Proposal {
         rejected: AccessError::NotOffered(topics.clone()),
         change: SystemChange::OfferTopics(OfferTopics { topics, description: None }),
     }
+}
+
+/// Returns a line for each other offer that still covers some of the topics, once one is withdrawn.
+fn remaining_offers(ledgers: &Ledgers, withdrawn: &TopicPattern, from: Option<&str>) -> String {
+    let system = ledgers.system();
+    let ours = system.offers().filter(|offer| *offer.owner == ledgers.org);
+    let others = ours.filter(|offer| (offer.topics, offer.to.map(OrgId::as_str)) != (withdrawn, from));
+    let overlapping = others.filter(|offer| offer.topics.intersection(withdrawn).is_some());
+    let relevant = overlapping.filter(|offer| offer.to.zip(from).is_none_or(|(to, from)| to.as_str() == from));
+    let lines = relevant.map(|offer| {
+        format!("\n{}.{} is still offered to {}", ledgers.org, offer.topics, offer.to.map_or("all", OrgId::as_str))
+    });
+    lines.collect()
 }
 
 /// Addresses an offer, or its withdrawal, to a single partner if the operator has named one.
@@ -328,9 +345,17 @@ fn grant(
         (false, true) => may,
         (false, false) => format!("{may}, once there is such a topic"),
     };
-    let done = done + &if_unaccepted(ledgers, &partner, &rule.topics);
+    let unaccepted = if_unaccepted(ledgers, &partner, &rule.topics);
     let added = vec![rule];
-    let change = SystemChange::AlterAccess(AlterAccess { removed: replaced(ledgers, &added), added });
+    let removed = replaced(ledgers, &added);
+    let earlier_end = removed.iter().filter_map(|rule| rule.until_ms).find(|end_ms| *end_ms > ledgers.now_ms());
+    let end = match (until_ms, earlier_end) {
+        (Some(until_ms), _) => format!("\nThe grant ends at {}", utc(until_ms)),
+        (None, Some(end_ms)) => format!("\nThe grant no longer ends at {}", utc(end_ms)),
+        (None, None) => String::new(),
+    };
+    let done = done + &end + &unaccepted;
+    let change = SystemChange::AlterAccess(AlterAccess { removed, added });
     Ok(Proposal { change, done, rejected: AccessError::RuleRejected })
 }
 
@@ -391,10 +416,23 @@ pub fn describe(rule: &Grant) -> String {
     format!("{partner} {} {} {}{until}", if rule.allow { "may" } else { "must not" }, verb(rule.operation), rule.topics)
 }
 
-fn decline(partner: OrgId, topics: TopicPattern, operation: PartnerOperation, reason: String) -> Proposal {
+fn decline(
+    ledgers: &Ledgers,
+    partner: OrgId,
+    topics: TopicPattern,
+    operation: PartnerOperation,
+    reason: String,
+) -> Proposal {
     let verb = verb(operation);
+    let system = ledgers.system();
+    let granted = system
+        .topics_matching(&ledgers.org, &topics)
+        .into_iter()
+        .find(|topic| topic.grants(&partner, operation, ledgers.now_ms()));
+    let stays =
+        granted.map(|topic| format!("\n{partner} may still {verb} {}: see `waybill access revoke`", topic.full_name()));
     Proposal {
-        done: format!("declined the request from {partner}"),
+        done: format!("declined the request from {partner}{}", stays.unwrap_or_default()),
         rejected: AccessError::NothingToDecline { partner: partner.clone(), verb, topics: topics.clone() },
         change: SystemChange::DeclineAccess(DeclineAccess { partner, topics, operation, reason }),
     }
@@ -404,7 +442,11 @@ fn decline(partner: OrgId, topics: TopicPattern, operation: PartnerOperation, re
 fn partners_topic(names: &Naming, owner: String, name: String) -> Result<FullName, AccessError> {
     let whole = if owner.is_empty() { name.clone() } else { format!("{owner}.{name}") };
     let is_full = names.ledgers.system().roster().full_name(&whole).is_some();
-    match lookup::current(names, &whole).filter(|_| !is_full) {
+    let found = match lookup::resolve(names, &whole) {
+        Err(LookupError::Ambiguous(ambiguity)) => return Err(ambiguity.into()),
+        found => found.into_iter().find_map(Meant::current),
+    };
+    match found.filter(|_| !is_full) {
         Some(found) => Ok(found.topic.full_name()),
         None if owner.is_empty() => Err(AccessError::NoOwner(name)),
         None => Ok(FullName { owner: organisation(owner)?, name }),
@@ -450,7 +492,9 @@ async fn order(ledgers: &Ledgers, Proposal { change, done, rejected }: Proposal)
     // Wait, so that the next listing shows the change.
     let shows = || (is_queued || ledgers.consensus.global().system_version() > before).then_some(());
     ledgers.wait_for(deadline, shows).await.map_err(|_| AccessError::NotVisibleYet)?;
-    Ok(done)
+    let is_pending = is_queued && ledgers.system().queued().next().is_some();
+    let pending = "\nThis is pending at other organisations until the network answers: see `waybill access`";
+    Ok(if is_pending { done + pending } else { done })
 }
 
 /// Parses a pattern of our own topics. Our organisation's name may be in front, because `waybill access` shows them as

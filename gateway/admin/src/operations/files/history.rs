@@ -203,7 +203,7 @@ pub(in crate::operations) async fn rewrite(
     let topic = call.files(&topic).await?;
     let file = match offset {
         Some(offset) => Box::pin(topic.version_of(&name, offset)).await?,
-        None => Box::pin(topic.latest(&name)).await?,
+        None => Box::pin(topic.latest(&topic.name_as_stored(&name).await?)).await?,
     };
     file.write_again(sink.as_deref()).await
 }

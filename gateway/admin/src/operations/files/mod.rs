@@ -74,6 +74,9 @@ pub struct Prepared {
     pub is_created: bool,
     /// The requested settings from which the existing topic differs, each as `name=value`.
     pub differing: Vec<String>,
+    /// The requested settings that have no effect, each with the reason.
+    #[serde(default)]
+    pub without_effect: std::collections::BTreeMap<String, String>,
     /// The offset after the topic's last file. A node of release 0.3, which cannot stage files, sends `None`.
     pub end_offset: Option<Offset>,
 }
@@ -196,6 +199,9 @@ pub struct Version {
     pub sha256: Hex<Digest>,
     /// The metadata that was sent with the file.
     pub metadata: Metadata,
+    /// In the answer to [`Find`], how many later files could be newer versions, but cannot be read now.
+    #[serde(default)]
+    pub unread_later: usize,
 }
 
 /// Asks for a page of names.
@@ -216,6 +222,9 @@ pub struct Listed {
     pub files: Vec<Row>,
     /// The cursor for the next page, if there are more names.
     pub next: Option<String>,
+    /// How many of the topic's files are left out, because their names cannot be read now.
+    #[serde(default)]
+    pub unknown: usize,
 }
 
 /// A line of `waybill file ls --json`.

@@ -25,9 +25,12 @@ pub(in crate::operations) async fn find(
     Find { topic, name, only_own, or_readable }: Find,
 ) -> Result<Option<Version>, FileError> {
     let topic = call.files(&topic).await?;
+    // A sender asks for exactly the name that it is about to write.
+    let name = if only_own { name } else { topic.name_as_stored(&name).await? };
     match if only_own { topic.current(&name).await } else { topic.get(&name).await } {
         Ok(file) => {
-            Ok((!only_own || or_readable || file.entry.sender == call.broker.ledgers.org).then(|| version(&file)))
+            let found = Version { unread_later: topic.count_unread(Some(&file.entry))?, ..version(&file) };
+            Ok((!only_own || or_readable || file.entry.sender == call.broker.ledgers.org).then_some(found))
         }
         Err(FileError::NoFile) => Ok(None),
         Err(error) => Err(error),
@@ -37,12 +40,13 @@ pub(in crate::operations) async fn find(
 pub(in crate::operations) async fn list(call: Call, List { topic, prefix, after }: List) -> Result<Listed, FileError> {
     let topic = call.files(&topic).await?;
     let mut files = Vec::new();
-    let page = topic.list(Listing { prefix: &prefix, delimiter: "", after: &after, limit: FILES_AT_ONCE }).await?;
+    let page =
+        topic.list_as_typed(Listing { prefix: &prefix, delimiter: "", after: &after, limit: FILES_AT_ONCE }).await?;
     for file in page.files {
         files.push(row(&file, &topic.deliveries(&file)?));
         tokio::task::coop::consume_budget().await;
     }
-    Ok(Listed { files, next: page.next })
+    Ok(Listed { files, next: page.next, unknown: topic.count_unread(None)? })
 }
 
 pub(in crate::operations) async fn read(mut call: Call) -> Reply {
@@ -146,5 +150,5 @@ fn those(deliveries: &BTreeMap<OrgId, Delivery>, counts: impl Fn(Delivery) -> bo
 pub(super) fn version(File { manifest, entry, .. }: &File) -> Version {
     let sha256 = Hex(manifest.sha256);
     let metadata = manifest.metadata.clone();
-    Version { offset: entry.base_offset, size: manifest.size, sha256, metadata }
+    Version { offset: entry.base_offset, size: manifest.size, sha256, metadata, unread_later: 0 }
 }

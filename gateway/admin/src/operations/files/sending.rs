@@ -2,6 +2,7 @@
 
 use super::{BYTES_AT_ONCE, Begin, Complete, Prepare, Prepared, Remove, Removed, Sent};
 use crate::dispatch::Call;
+use crate::operations::topics::without_effect;
 use crate::reply::{Refused, Reply, text};
 use waybill_broker::files::{Commit, Condition, Description, File, FileError};
 use waybill_ledger::manifest::Metadata;
@@ -17,6 +18,7 @@ pub(in crate::operations) async fn prepare(
     let end_offset = Some(call.files(&topic).await?.end_offset().await?);
     let named = call.session.topic(&topic, AclOperation::Write)?;
     let actual = &named.topic.policy.settings;
+    let without_effect = without_effect(&call.session, &topic, settings.iter().map(|(name, _)| name.clone()));
     let mut differing = Vec::new();
     for (name, value) in settings.into_iter().filter(|_| !is_created) {
         let setting =
@@ -26,7 +28,7 @@ pub(in crate::operations) async fn prepare(
             differing.push(format!("{name}={value}"));
         }
     }
-    Ok(Prepared { is_created, differing, end_offset })
+    Ok(Prepared { is_created, differing, without_effect, end_offset })
 }
 
 pub(in crate::operations) async fn begin(
@@ -68,6 +70,7 @@ pub(in crate::operations) async fn remove(
     Remove { topic, name, erase }: Remove,
 ) -> Result<Option<Removed>, FileError> {
     let topic = call.files(&topic).await?;
+    let name = topic.name_as_stored(&name).await?;
     let removed = match erase {
         Some(reason) => {
             topic.erase(&name, &reason).await.map(|it| Removed { versions: it.versions, unknown: it.unknown })

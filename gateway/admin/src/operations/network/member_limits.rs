@@ -61,6 +61,9 @@ pub enum LimitingError {
     /// The operator has named an organisation that has no limits.
     #[error("{0} is not a member outside the core: `waybill network limit` lists those")]
     NotAMember(OrgId),
+    /// The operator has given the number that stands for no limit at all.
+    #[error("that number is too large: give a smaller one, or `default`")]
+    TooLarge,
     /// Our organisation is not in the core. The field lists the organisations that are.
     #[error("only the core sets limits: ask {}", .0.iter().map(OrgId::as_str).collect::<Vec<_>>().join(", "))]
     NotCore(Vec<OrgId>),
@@ -94,6 +97,9 @@ impl AdminCommand for Limiting {
 async fn set(ledgers: &Ledgers, Limiting { member, measure, limit }: Limiting) -> Result<String, LimitingError> {
     let member = parse_organisation(&member)?;
     let measure: Measure = measure.parse().map_err(LimitingError::UnknownMeasure)?;
+    if limit == Some(Usage::UNSTATED) {
+        return Err(LimitingError::TooLarge);
+    }
     let us = &ledgers.org;
     let system = ledgers.system();
     if !system.rules().bound_organisations() {

@@ -4,8 +4,10 @@
 //! - `/v1/receipts/TOPIC?partition=P&from=O&to=O&receiver=ORG` returns a bundle.
 //! - `/v1/forks/TOPIC/PARTITION` returns the proof of a fork.
 
+use super::coverage::await_offsets;
 use crate::dispatch::query::{number, pairs};
 use crate::dispatch::{Call, Encoded, Request};
+use crate::missing_evidence::MissingEvidence;
 use crate::reply::{Refused, Reply, check_not_withheld, text, typed};
 use axum::body::Body;
 use axum::http::StatusCode;
@@ -85,7 +87,7 @@ impl Request for OfFork {
 /// Exports the receipt of one offset, in format 1 unless the query asks for another.
 pub(in crate::operations) async fn of_offset(call: Call) -> Reply {
     let ledgers = call.ledgers();
-    let topic = call.topic().unwrap_or_default();
+    let topic = call.topic()?.unwrap_or_default();
     let [partition, offset] = [1, 2].map(|index| call.parameter(index).unwrap_or_default());
     let (Ok(partition), Ok(offset)) = (partition.parse::<u32>(), offset.parse::<Offset>()) else {
         return Err(Refused::bad_request("partition and offset must be numbers"));
@@ -117,13 +119,18 @@ pub(in crate::operations) async fn of_offset(call: Call) -> Reply {
 }
 
 pub(in crate::operations) async fn of_range(call: Call) -> Reply {
-    let selection = selection(call.topic().unwrap_or_default(), call.query()).map_err(Refused::bad_request)?;
-    bundle(call.ledgers(), selection).await
+    let selection = selection(call.topic()?.unwrap_or_default(), call.query()).map_err(Refused::bad_request)?;
+    let ledgers = call.ledgers().clone();
+    let shortfalls = match ledgers.consensus.global().topic(&selection.topic) {
+        Some(known) => await_offsets(&ledgers.consensus, &known.topic, selection.partition, &selection.offsets).await,
+        None => MissingEvidence::default(),
+    };
+    Ok(shortfalls.attach(bundle(&ledgers, selection).await?))
 }
 
 pub(in crate::operations) async fn of_fork(call: Call) -> Reply {
     let node = call.ledgers().consensus.clone();
-    let topic = call.topic().unwrap_or_default();
+    let topic = call.topic()?.unwrap_or_default();
     let partition = call.parameter(1).unwrap_or_default().parse::<u32>();
     let partition = partition.map_err(|_| Refused::bad_request("the partition must be a number"))?;
     let exported = spawn_blocking("http-request", move || {

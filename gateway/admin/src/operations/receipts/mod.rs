@@ -5,6 +5,7 @@
 //! pieces of the receipt, each prefixed with its length as a `u32`, then a length of 0, and then an [`ExportOutcome`]
 //! in JSON.
 
+mod coverage;
 pub(super) mod evidence;
 mod listed;
 pub(super) mod own_copy;
@@ -168,7 +169,11 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
     let change = Change::export("topic", "receipt", &topic).with("partition", partition).with("first", from);
     let change = change.with("last", Some(to).filter(|to| *to < Offset::MAX)).with("whole_batches", whole_batches);
     let change = change.with("listed", only.as_ref().map(|only| only.ranges.len()));
-    let missing = MissingEvidence::await_topic(&broker.ledgers.consensus, id, Awaited::Countersignature).await;
+    let node = &broker.ledgers.consensus;
+    let mut missing = MissingEvidence::await_topic(node, id, Awaited::Countersignature).await;
+    let shortfalls = coverage::await_offsets(node, &found.topic, partition, &selection.offsets).await;
+    // The offsets that a search has found are checked by its command.
+    missing.0.extend(shortfalls.0.into_iter().filter(|_| only.is_none()));
     // Write the audit line before any content leaves, since the user could break off the export after reading it.
     session.begin(change).end_with(None);
     let global = broker.ledgers.consensus.global().clone();

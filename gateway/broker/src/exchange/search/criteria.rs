@@ -1,5 +1,6 @@
 //! This module defines what a search looks for, and tests records against it.
 
+use crate::spelling;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -96,8 +97,9 @@ impl Criteria {
         (self.since_ms.unwrap_or(0)..=self.until_ms.unwrap_or(u64::MAX)).contains(&time_ms)
     }
 
-    /// Returns a function that tests a record against every criterion except the time.
-    pub(super) fn matcher(&self) -> impl Fn(&Record) -> bool {
+    /// Returns a function that tests a record against every criterion except the time. The key of a file is its name,
+    /// which matches in any [`spelling`].
+    pub(super) fn matcher(&self, is_file: bool) -> impl Fn(&Record) -> bool {
         let finder = self.text.as_ref().map(|text| Finder::new(&text.0));
         move |record| {
             let is_same = |wanted: &Option<Data>, found: &Option<Bytes>| {
@@ -108,7 +110,12 @@ impl Criteria {
             };
             let header_values = record.headers.iter().map(|(_, value)| value);
             let mut parts = [&record.key, &record.value].into_iter().chain(header_values).flatten();
-            is_same(&self.key, &record.key)
+            let is_same_name = || {
+                let wanted = self.key.as_ref().and_then(|key| str::from_utf8(&key.0).ok());
+                let name = record.key.as_ref().and_then(|key| str::from_utf8(key).ok());
+                name.zip(wanted).is_some_and(|(name, wanted)| spelling::is_same(name, wanted))
+            };
+            (is_same(&self.key, &record.key) || is_file && is_same_name())
                 && self.headers.iter().all(has_header)
                 && finder.as_ref().is_none_or(|finder| parts.any(|part| finder.find(part).is_some()))
         }
@@ -162,14 +169,14 @@ mod tests {
             let headers = headers.iter().map(|header| Criteria::parse_header(header)).collect();
             let criteria =
                 Criteria { key: key.map(Data::from), headers, text: text.map(Data::from), ..Criteria::default() };
-            criteria.matcher()(&record)
+            criteria.matcher(false)(&record)
         };
         assert!(matches(Some("4711"), &["kind=a=b", "flag"], Some("bolt")));
         assert!(matches(None, &[], Some("71")) && matches(None, &[], Some("a=")));
         assert!(!matches(Some("471"), &[], None) && !matches(Some("4711"), &[], Some("Bolt")));
         assert!(!matches(None, &["kind=a"], None) && !matches(None, &["kind", "flag="], None));
         let empty_key = Criteria { key: Some("".into()), ..Criteria::default() };
-        assert!(!empty_key.matcher()(&Record::default()), "a null key is not an empty one");
+        assert!(!empty_key.matcher(false)(&Record::default()), "a null key is not an empty one");
     }
 
     #[test]

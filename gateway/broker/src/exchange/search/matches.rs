@@ -108,7 +108,7 @@ impl Matched {
         from: Offset,
         room: Room,
     ) -> Result<Sifted, String> {
-        let matches = criteria.matcher();
+        let matches = criteria.matcher(self.is_file);
         let mut next = self.first;
         let mut is_in_order = true;
         let mut sifted = Sifted { batch: self, compared: 0, stopped_at: None, room };

@@ -14,7 +14,7 @@ use waybill_broker::exchange::deliver::{Isolation, internal};
 use waybill_node::names::NamedTopic;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::Offset;
-use waybill_types::calendar::parse_utc;
+use waybill_types::calendar::{parse_utc, utc};
 
 /// The place in a partition from which a group or a consumer continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +38,30 @@ pub struct Located {
     pub offset: Offset,
     /// The high watermark or, for `read_committed`, the last stable offset.
     pub end: Offset,
+    /// How many offsets follow the high watermark, because a quarantined batch holds them back.
+    #[serde(default)]
+    pub behind_quarantine: u64,
+    /// Why `offset` is not what was asked for, if it is not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adjusted: Option<Adjustment>,
+}
+
+/// Why a [`Position`] has become another offset than the one that it names. The text is a clause about a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+pub enum Adjustment {
+    /// The offset is beyond the end of the log.
+    #[error("that offset is beyond the end, so the end is taken")]
+    BeyondEnd,
+    /// The offset is before the start of the log.
+    #[error("that offset has been deleted, so the first remaining one is taken")]
+    Deleted,
+    /// No record has this timestamp or a later one.
+    #[error("no record has that time or a later one, so the end is taken")]
+    NoLaterRecord,
+    /// The time falls into a batch of a lazy topic.
+    #[error("the topic is lazy, so the start of the batch with that time is taken")]
+    StartOfBatch,
 }
 
 /// The error for text that cannot be parsed as a [`Position`].
@@ -64,6 +88,27 @@ impl FromStr for Position {
             (.., Some(time_ms)) => Ok(Position::Time(time_ms as i64)),
             _ => Err(InvalidPosition(typed.into())),
         }
+    }
+}
+
+/// Refuses an offset that no partition has reached, and that would be a recent time in seconds or milliseconds since
+/// 1970. Kafka's tools take such a number for the end of the log, so a group would skip all that waits.
+pub(super) fn check_not_unix_time(position: Position, located: &[Located], now_ms: u64) -> Result<(), Failure> {
+    const YEAR_MS: u64 = 365 * 24 * 60 * 60 * 1000;
+    let Position::Offset(offset) = position else { return Ok(()) };
+    let recent = now_ms.saturating_sub(10 * YEAR_MS)..now_ms + YEAR_MS;
+    let number = offset.unsigned_abs();
+    let time_ms = [number.saturating_mul(1000), number].into_iter().find(|time_ms| recent.contains(time_ms));
+    match time_ms.filter(|_| located.iter().all(|partition| partition.end < offset)) {
+        None => Ok(()),
+        Some(time_ms) => Err(Failure::new(
+            Refusal::InvalidRequest,
+            format!(
+                "{offset} is far beyond the last offset, and looks like a Unix time. For that time, write {}. For the \
+                 end, write latest",
+                utc(time_ms)
+            ),
+        )),
     }
 }
 
@@ -98,7 +143,20 @@ pub(super) async fn locate(
             // Negative times have other meanings in ListOffsets.
             Position::Time(ms) => Some(list(ms.max(0)).await?).filter(|found| *found >= 0),
         };
-        located.push(Located { partition, first, offset: offset.unwrap_or(end).min(end).max(first), end });
+        let adjusted = match (position, offset) {
+            (Position::EARLIEST | Position::LATEST, _) => None,
+            (Position::Offset(offset), _) if offset > end => Some(Adjustment::BeyondEnd),
+            (Position::Offset(offset), _) => (offset < first).then_some(Adjustment::Deleted),
+            (Position::Time(_), None) => Some(Adjustment::NoLaterRecord),
+            (Position::Time(_), Some(_)) => named.topic.is_lazy().then_some(Adjustment::StartOfBatch),
+        };
+        let offset = offset.unwrap_or(end).min(end).max(first);
+        let replica = named.ledger(partition).ok().and_then(|ledger| broker.ledgers.consensus.replica(ledger));
+        let behind_quarantine = replica.map_or(0, |replica| {
+            let quarantined = replica.reader.quarantine().first();
+            quarantined.map_or(0, |first| first.abs_diff(replica.reader.log_end_offset()))
+        });
+        located.push(Located { partition, first, offset, end, behind_quarantine, adjusted });
     }
     Ok(located)
 }

@@ -4,7 +4,7 @@
 //! as they do for a Kafka client. Commands are never redirected to a leader: any node of the organisation serves any
 //! partition.
 
-use super::positions::{Located, Position, locate};
+use super::positions::{Located, Position, check_not_unix_time, locate};
 use crate::api::{fetch, metadata, produce};
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -169,6 +169,7 @@ pub fn open_to_read<'a>(
             }
         };
         let partitions = locate(broker, session, &topic, only, position, isolation).await?;
+        check_not_unix_time(position, &partitions, broker.ledgers.now_ms())?;
         Ok(Some(Readable { topic, partitions }))
     };
     Box::pin(once_started(open))
