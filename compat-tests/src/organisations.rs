@@ -385,7 +385,9 @@ impl Organisations {
 
     /// The same, however it ends.
     pub fn try_waybill(&self, arguments: &[&str]) -> command::Finished {
-        command::run(Command::new(&self.program).args(arguments).current_dir(self.path()), b"", LIMIT)
+        let mut command = Command::new(&self.program);
+        command.args(arguments).current_dir(self.path()).env("XDG_STATE_HOME", self.path().join("state"));
+        command::run(&mut command, b"", LIMIT)
     }
 
     /// Where the organisations' directories are, and `genesis.json`.

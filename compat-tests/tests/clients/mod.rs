@@ -1,5 +1,6 @@
 //! Tests what a new user and their clients see of a healthy network.
 
+mod as_typed;
 mod certificates;
 mod command_line;
 mod contract_examples;

@@ -127,3 +127,42 @@ fn the_option_for_a_topic_means_the_same_as_the_argument() {
         assert!(parsed(invalid).is_err(), "{invalid}");
     }
 }
+
+/// clap drops a `requires` if the required option conflicts with one that is given, so each such pair needs a conflict
+/// of its own. Otherwise the option is ignored or, as with `--except`, turns a drill into a change.
+#[test]
+fn options_of_which_one_would_be_ignored_are_refused_together() {
+    for contradiction in [
+        "restore --check --except globex",
+        "restore backup --root root --except globex",
+        "secure --new-ca --ca ca.pem",
+        "secure --issuer issuer.pem --key key.pem",
+        "invite globex --core --force",
+        "remove globex --check --force",
+        "audit orders --permissions --since 2027-01-01",
+        "audit orders --permissions --organisation globex",
+        "audit orders --evidence --at 2027-01-01",
+        "topic produce orders --whole --keep-partitions",
+        "group reset billing --offsets orders:0=1 --to latest",
+    ] {
+        assert!(parsed(contradiction).is_err_and(|error| error.contains("cannot be used with")), "{contradiction}");
+    }
+}
+
+#[test]
+fn options_take_units_as_people_write_them() {
+    for (typed, plain) in [
+        ("partner limit globex --bytes 1.5GB", "partner limit globex --bytes 1500000000"),
+        ("find orders --key k --max-bytes 10G", "find orders --key k --max-bytes 10GB"),
+        ("topic consume orders --timeout 2m --retry-for 1h", "topic consume orders --timeout 120 --retry-for 3600"),
+        ("topic create orders --set retention.ms=30d", "topic create orders --set retention.ms=2592000000"),
+        ("file send scans a --set retention.bytes=1G", "file send scans a --set retention.bytes=1000000000"),
+        ("recover --wait 5m", "recover --wait 300"),
+    ] {
+        assert_eq!(parsed(typed), Ok(parsed(plain).unwrap()), "{typed}");
+    }
+    for taken in ["audit --since 30d", "access grant globex orders --until 30d", "group reset g --topic t --to 2h"] {
+        assert!(parsed(taken).is_ok(), "{taken}");
+    }
+    assert!(parsed("find orders --until 30d").unwrap_err().contains("'30d ago'"));
+}

@@ -44,8 +44,7 @@ fn a_group_shows_its_lag_and_is_reset_and_deleted_only_when_confirmed() {
 
     commit(broker, "billing", "orders", &[2, 0]);
     let described = globex.json("group describe billing");
-    let first =
-        json!({ "topic": "orders", "partition": 0, "committed_offset": 2, "end_offset": 5, "lag": 3, "members": [] });
+    let first = json!({ "topic": "orders", "full_name": "acme.orders", "partition": 0, "committed_offset": 2, "end_offset": 5, "lag": 3, "members": [] });
     assert_eq!((&described["partitions"][0], &described["lag"]), (&first, &json!(3)));
     eventually("the list has the lag", LIMIT, || {
         has_row(&globex.says("group list"), "billing consumer Empty 0 3").then_some(())

@@ -218,14 +218,6 @@ impl fmt::Display for PartitionOffsets {
     }
 }
 
-impl Reset {
-    /// The request that saves exactly these offsets.
-    pub fn exactly(group: &str, PartitionOffsets { topic, offsets }: PartitionOffsets) -> Self {
-        let to = Position::EARLIEST;
-        Reset { group: group.to_owned(), topic, partition: None, to, offsets, is_share_group: false, is_applied: true }
-    }
-}
-
 impl Moves {
     /// The new offsets, under the topic's full name. It is `None` for a node of release 0.4, which cannot take them.
     pub fn offsets(&self) -> Option<PartitionOffsets> {

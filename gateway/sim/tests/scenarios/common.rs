@@ -126,3 +126,10 @@ pub fn assert_lacks(text: &str, parts: &[&str]) {
         assert!(!text.contains(part), "{part:?} is in: {text}");
     }
 }
+
+/// The words of the command with which a preview ends, as [`Sim::waybill`] takes them for the same machine.
+#[track_caller]
+pub fn printed_command(output: &str, name: &str) -> String {
+    let last = output.lines().last().and_then(|line| line.strip_prefix("waybill "));
+    last.unwrap_or_else(|| panic!("no command ends {output}")).replace(&format!(" --dir {name}"), "")
+}

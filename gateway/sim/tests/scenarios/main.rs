@@ -2,6 +2,7 @@
 
 mod absences;
 mod alone;
+mod answers;
 mod archive_sources;
 mod attacks;
 mod backup_runs;

@@ -2,6 +2,7 @@
 //!
 //! `waybill restore` and the root create its successor from what `waybill backup` has written.
 
+use crate::common::printed_command;
 use crate::common::{BY_NETWORK, BY_OWNER, COMPACTED_AT_ONCE, GAP, SEALED, assert_has, assert_lacks, holds, trade};
 use waybill_sim::{Joining, Sim, scenario};
 
@@ -96,7 +97,11 @@ fn three_roots_of_four_recreate_the_system_ledger_and_two_lost_nodes_come_back()
         let sign = |root: &str| format!("network recreate step.json --root {root}.root --without globex,observer");
         let first = sim.eventually("acme misses the others", |sim| sim.try_waybill("acme", &sign("acme")).result());
         assert_has(&first, &["More roots must sign step.json, of: globex, notary, observer"]);
-        assert_has(&sim.waybill("acme", &sign("notary")), &["More roots must sign step.json, of: globex, observer"]);
+        let preview = sim.waybill("acme", "network recreate step.json");
+        sim.refuses("acme", &format!("{} --as-shown 0", sign("notary")), "nothing is changed");
+        sim.says("acme", "network recreate step.json --without notary", "--without has no effect");
+        let shown = printed_command(&preview, "acme").replace("DIR", "notary.root");
+        assert_has(&sim.waybill("acme", &shown), &["More roots must sign step.json, of: globex, observer"]);
         assert_has(&sim.waybill("acme", &sign("globex")), &["Enough roots have signed"]);
         assert_has(&sim.waybill("acme", &sign("acme")), &["The system ledger accepts changes again"]);
 

@@ -1,5 +1,6 @@
 //! Tests two restores from separate copies of a backup and a root, of which the second knows nothing of the first.
 
+use crate::common::printed_command;
 use std::time::Duration;
 
 use crate::common::{GAP, assert_has, assert_lacks, holds, is_healthy, kept_records};
@@ -62,8 +63,10 @@ fn are_told(sim: &mut Sim, machines: &[&str]) {
 #[track_caller]
 fn choose(sim: &mut Sim, name: &str) {
     let line = format!("network choose {} --root old.root", sim.number(name));
-    assert_has(&sim.waybill(name, &line), &["for good", "Nothing was changed"]);
-    assert_has(&sim.waybill(name, &format!("{line} --yes")), &["Done."]);
+    let preview = sim.waybill(name, &line);
+    assert_has(&preview, &["for good", "Nothing was changed"]);
+    sim.refuses(name, &format!("{line} --yes --as-shown 0"), "nothing is changed");
+    assert_has(&sim.waybill(name, &printed_command(&preview, name)), &["Done."]);
     assert_has(&sim.waybill(name, &format!("{line} --yes")), &["Nothing to choose"]);
 }
 

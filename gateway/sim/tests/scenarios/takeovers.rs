@@ -1,5 +1,6 @@
 //! Tests that a successor continues an organisation's topics after the nodes that sequenced them are lost.
 
+use crate::common::printed_command;
 use crate::common::{BY_OWNER, GAP, assert_has, holds};
 use serde_json::Value;
 use std::fs;
@@ -26,8 +27,12 @@ fn the_last_of_three_nodes_continues_shared_and_private_topics() {
         sim.submit("acme", "--force");
 
         sim.says("acme", "network take-over", "orders, partition 0, can be taken over by node 1");
+        let shown =
+            sim.eventually("all can be taken over", |sim| sim.try_waybill("acme", "network take-over").result());
+        let shown = printed_command(&shown, "acme").replace("DIR", "acme.root");
         sim.refuses("acme", "network take-over --root globex.root", "not the current root of acme");
-        let said = sim.waybill("acme", "network take-over --root acme.root");
+        sim.refuses("acme", &format!("{shown} --gap 5"), "nothing is changed");
+        let said = sim.waybill("acme", &shown);
         assert_has(&said, &[&format!("notes, partition 0, is taken over by node 1: offsets 1 to {GAP} are skipped")]);
         let log = fs::read_to_string("acme/data/audit/audit.log").expect("an audit log");
         let mut lines = log.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));

@@ -366,6 +366,7 @@ fn damaged_evidence_is_written_again_and_costs_only_receipts_if_it_is_skipped() 
             std::fs::remove_file(format!("acme.backup/pieces/{}", rows.piece.digest)).expect("a piece");
         }
         sim.try_offline(CHECK).expect_refusal("is missing");
+        assert_has(&sim.offline(&format!("{CHECK} --skip-damaged")), &["SKIPPED", "is missing"]);
         sim.lose_disk("acme");
         let said = sim.try_restore("acme", "--skip-damaged").result().expect("the restore");
         assert_has(&said, &["orders, partition 0: its blocks in the backup are damaged"]);

@@ -6,14 +6,17 @@ use super::{
 };
 use crate::request::{Fields, link};
 use crate::viewer::Viewer;
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 use waybill_admin::groups::topics_with_offsets;
+use waybill_admin::operations::groups::PartitionOffsets;
 use waybill_admin::operations::passwords::SetPassword;
 use waybill_admin::operations::{acls, groups, topics};
 use waybill_admin::typed::{self, Zone};
 use waybill_broker::access::CLUSTER;
 use waybill_broker::broker::Broker;
+use waybill_kafka::api::direct::Position;
 use waybill_ledger::organisation::{Acl, AclOperation, PatternKind, ResourceKind};
 use waybill_node::policy::settings::known_setting;
 
@@ -61,24 +64,13 @@ pub(super) async fn perform(
             format!("Deleted the topic {topic}.")
         }
         PREVIEW_OFFSETS => {
-            let to = typed::position(form.text("to"), Zone::Utc, broker.ledgers.now_ms());
-            let reset = groups::Reset {
-                group: group.into(),
-                topic: topic.into(),
-                partition: form.optional("partition")?,
-                to: to.map_err(ActionError::InvalidTime)?.parse()?,
-                offsets: Default::default(),
-                is_share_group: false,
-                is_applied: false,
-            };
-            let moves = execute(broker, viewer, reset).await?;
+            let moves = execute(broker, viewer, reset(broker, form)?).await?;
             next =
                 moves.offsets().map(|offsets| link("/ui/group", &[("name", group), ("reset", &offsets.to_string())]));
             [vec!["Nothing is saved yet: check the offsets below.".into()], moves.adjustments()].concat().join(" ")
         }
         RESET_OFFSETS => {
-            let offsets = form.text("offsets").parse().map_err(|_| ActionError::UnknownChoice("offsets"))?;
-            let reset = groups::Reset::exactly(group, offsets);
+            let reset = groups::Reset { is_applied: true, ..reset(broker, form)? };
             let done = format!("Reset the offsets of {group} in {}, to those shown below.", reset.topic);
             next = Some(link("/ui/group", &[("name", group)]));
             [vec![done], execute(broker, viewer, reset).await?.adjustments()].concat().join(" ")
@@ -110,6 +102,24 @@ pub(super) async fn perform(
         _ => return Err(ActionError::UnknownAction),
     };
     Ok(Done { next, ..sentence.into() })
+}
+
+/// Reads the preview of a reset: either a position that the user has typed, or the offsets that a page has shown.
+fn reset(broker: &Broker, form: &Fields) -> Result<groups::Reset, ActionError> {
+    let (topic, to, offsets) = match form.text("offsets") {
+        "" => {
+            let to = typed::position(form.text("to"), Zone::Utc, broker.ledgers.now_ms());
+            (form.text("topic").trim().to_owned(), to.map_err(ActionError::InvalidTime)?.parse()?, BTreeMap::new())
+        }
+        shown => {
+            let PartitionOffsets { topic, offsets } =
+                shown.parse().map_err(|_| ActionError::UnknownChoice("offsets"))?;
+            (topic, Position::EARLIEST, offsets)
+        }
+    };
+    let group = form.text("group").to_owned();
+    let partition = form.optional("partition")?;
+    Ok(groups::Reset { group, topic, partition, to, offsets, is_share_group: false, is_applied: false })
 }
 
 /// Whether the form says that its page has shown something else than what would be deleted now.
