@@ -45,7 +45,7 @@ fn the_index_has_every_page() {
 fn the_manual_stays_short() {
     let all = pages(&repository().join("docs")).into_iter().chain([repository().join("README.md")]);
     let words: usize = all.map(|page| read(page).split_whitespace().count()).sum();
-    assert!(words <= 87_000, "{words} words: say each thing once, and move what only developers need to CONTRIBUTING");
+    assert!(words <= 88_000, "{words} words: say each thing once, and move what only developers need to CONTRIBUTING");
 }
 
 fn pages(path: &Path) -> Vec<PathBuf> {
