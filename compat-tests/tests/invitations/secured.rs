@@ -259,3 +259,27 @@ fn a_client_is_told_when_its_coordinator_is_out_of_reach() {
     });
     assert!(message.contains("run `waybill secure` on each node"), "{message}");
 }
+
+#[test]
+fn no_command_reports_a_login_that_will_not_work() {
+    let _turn = turn::take();
+    let mut acme = Machine::founder("acme");
+    let ports = SecurePorts::default();
+    acme.says(&format!("secure {}", ports.flags()));
+    restart(&mut acme);
+    let set = |machine: &Machine, words: &str, password: &str| {
+        command::run(&mut machine.command(&format!("password admin {words}")), password.as_bytes(), LIMIT)
+    };
+    eventually("the administrator exists", LIMIT, || acme.run("topic list").status.success().then_some(()));
+    assert!(set(&acme, "", "secret \n").stderr.contains("a space at either end"));
+
+    // The note that `--new-password` leaves for the next start must not undo a later change.
+    fs::copy(acme.path("node/admin.properties"), acme.path("earlier.properties")).unwrap();
+    acme.says("secure --new-password");
+    fs::copy(acme.path("earlier.properties"), acme.path("node/admin.properties")).unwrap();
+    set(&acme, "", "chosen\n").expect_success("a new password");
+    assert!(!acme.path("node/admin.pending").exists());
+
+    fs::write(acme.path("wrong"), "another").unwrap();
+    assert!(acme.says("secure --password-file wrong").contains("was not checked"));
+}

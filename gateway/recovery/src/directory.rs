@@ -308,3 +308,14 @@ fn failed(path: &Path) -> impl FnOnce(std::io::Error) -> String + use<> {
     let path = path.display().to_string();
     move |error| format!("{path}: {error}")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_kafka_port_never_turns_a_secured_listener_into_a_plain_one() {
+        let moved = listeners_with_port("listeners = \"SSL://a:1,SASL_SSL://a:2\"\n", 7);
+        assert_eq!(moved, [("listeners".into(), "SSL://a:7,SASL_SSL://a:2".into())]);
+    }
+}

@@ -172,9 +172,12 @@ impl Catalogue {
             }
             let mut starts = name.char_indices().map(|(end, _)| &name[..end]);
             let spelt = starts.find(|it| spelling::is_same(it, prefix)).unwrap_or(name);
-            names = self.names.range((format!("{spelt}{}", char::MAX).into(), 0)..);
+            // A name can have the last character of Unicode after the prefix, so the search must also pass this name.
+            let passed = format!("{spelt}{}", char::MAX).max(name.to_string());
+            names = self.names.range((Bound::Excluded((passed.into(), Offset::MAX)), Bound::Unbounded));
             found.push(spelt.to_owned());
         }
+        found.dedup();
         found
     }
 
@@ -247,6 +250,14 @@ mod tests {
                 in_place: Default::default(),
             },
         );
+    }
+
+    #[test]
+    fn each_spelling_of_a_prefix_is_found_once_whatever_follows_it() {
+        let mut catalogue = Catalogue::new(OrgId::new("acme").unwrap());
+        let names = ["\u{fc}/a", "\u{fc}/\u{10ffff}", "\u{fc}/\u{10ffff}b", "u\u{308}/a", "u/a", "\u{fc}"];
+        names.into_iter().zip(0..).for_each(|(name, file)| add(&mut catalogue, file, "acme", name));
+        assert_eq!(catalogue.spellings_of_prefix("\u{fc}/"), ["u\u{308}/", "\u{fc}/"]);
     }
 
     #[test]

@@ -34,6 +34,7 @@ use waybill_broker::exchange::deliver::Isolation;
 use waybill_ledger::organisation::{Acl, AclOperation, SCRAM_ITERATIONS_MIN, ScramMechanism};
 use waybill_node::coordination::CoordinatorState;
 use waybill_node::listener::Address;
+use waybill_node::names::{Use, is_own_state};
 use waybill_node::policy::NewTopic;
 use waybill_observe::detector::Signal;
 use waybill_protocol::error::{Failure, Refusal};
@@ -129,6 +130,11 @@ async fn dispatch(broker: &Broker, session: &Session, change: AdminChange) -> Re
     let topics = &broker.topics;
     match change {
         AdminChange::CreateTopic(NewTopic { name, partitions, replication_factor, settings, .. }) => {
+            // CreateTopics binds a name that a partner has granted, which would settle an ambiguous one by chance.
+            let wanted = Use::Create { is_state: is_own_state(&name, &settings) };
+            if session.names().check_free(&name, wanted).is_err() {
+                session.check_unambiguous(&name)?;
+            }
             let configs = settings.into_iter().map(|(name, value)| {
                 CreatableTopicConfig::default().with_name(name.into()).with_value(Some(value.into()))
             });

@@ -44,6 +44,7 @@ fn a_name_that_two_suppliers_have_is_refused_by_every_command_and_route() {
             "contract release invoices --partition 0 --offsets 0",
             "feed invoices --every 1h",
             "access consent invoices",
+            "topic create invoices --if-not-exists",
             "topic describe invoices",
             "topic consume invoices --until-end",
             "topic delete invoices --yes",

@@ -3,7 +3,7 @@
 use super::said;
 use crate::common::assert_has;
 use std::fs;
-use waybill_sim::scenario;
+use waybill_sim::{Joining, scenario};
 
 #[test]
 fn an_option_that_has_no_effect_is_refused_or_mentioned() {
@@ -36,5 +36,27 @@ fn a_key_that_is_empty_is_not_listed_as_sound() {
         assert_has(&said(sim, "acme", "keys list"), &["The root is left out"]);
         fs::write("offline/root.pk8", "").expect("the root's key");
         sim.try_offline("keys list offline").expect_refusal("it is empty");
+    });
+}
+
+#[test]
+fn a_change_that_is_proposed_again_keeps_its_signatures() {
+    scenario(|sim| {
+        sim.core_of_four();
+        sim.propose("acme", "leave", "observer", &["acme"]);
+        let signed = fs::read_to_string("change.json").expect("the proposal");
+        sim.offline("network leave change.json observer");
+        assert_eq!(fs::read_to_string("change.json").expect("the proposal"), signed);
+    });
+}
+
+#[test]
+fn a_recovery_warns_of_an_address_on_whose_port_the_node_does_not_listen() {
+    scenario(|sim| {
+        sim.found("acme");
+        sim.join("globex", Joining::AsMember);
+        sim.stop("globex");
+        let preview = said(sim, "globex", "recover --was-reset --address globex:7000");
+        assert_has(&preview, &["WARNING: peer.listener", "set it to 0.0.0.0:7000"]);
     });
 }

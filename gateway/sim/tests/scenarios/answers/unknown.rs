@@ -130,6 +130,9 @@ fn a_change_of_access_says_what_it_leaves_as_it_was() {
         sim.eventually("acme asks", |sim| sim.try_waybill("acme", "access ask globex.orders --purpose all").result());
         sim.says("globex", "access decline acme orders --reason no", "acme may still read globex.orders");
 
+        sim.create("globex", "notes", &[("waybill.ordering", "network")]);
+        sim.says("acme", "partner accept globex notes", "but globex does not share it with us");
+
         sim.kill("acme");
         assert_has(&said(sim, "globex", "access revoke acme orders"), &["This is pending"]);
     });
