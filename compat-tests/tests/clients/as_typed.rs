@@ -113,6 +113,10 @@ fn times_days_and_outputs_mean_what_the_shell_user_expects() {
     fs::write(acme.path("prices.csv"), "bolts,4\n").unwrap();
     acme.says("file send prices prices.csv");
 
+    let on_terminal = shell(&acme, r#"SHELL=/bin/sh script -qec '"$PROGRAM" file ls prices' /dev/null"#);
+    assert!(on_terminal.text().contains("The topic is acme.prices."), "{on_terminal:?}");
+    assert_eq!(acme.run("file ls prices").stderr, "");
+
     let audit = "waybill audit --until '2027-12-31 17:00'";
     shell(&acme, &format!("TZ=UTC {audit}")).expect_success("a machine in UTC");
     refuses(&acme, &format!("TZ=Europe/Berlin {audit}"), "2027-12-31T17:00+01:00");

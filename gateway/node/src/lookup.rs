@@ -71,8 +71,11 @@ pub fn resolve(naming: &Naming, name: &str) -> Result<Meant, LookupError> {
     if let Some(named) = current.as_ref().filter(|named| !is_open_to_other_partners(named)) {
         return Ok(Meant::Current(named.clone()));
     }
+    let is_full_name = naming.ledgers.system().roster().full_name(name).is_some();
     let found = match current.is_none().then(|| of_known_owner(naming, name)).flatten() {
         Some(known) => Some(known),
+        // A third party may have given a topic of its own another organisation's full name.
+        None if is_full_name => None,
         None => only_partners_topic(naming, name)?,
     };
     current.map(Meant::Current).or(found.map(Meant::Known)).ok_or_else(|| LookupError::Unknown(name.to_owned()))

@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
@@ -77,7 +77,9 @@ impl Output {
     /// this at its start, and any other leaves it to [`finish`](Self::finish).
     pub fn name_topics(&self) {
         for name in self.topics.all().into_iter().filter(|name| !self.typed.iter().any(|word| word == name.as_str())) {
-            if !self.is_json && self.named.borrow_mut().insert(name.clone()) {
+            // Scripts take anything on standard error for a warning, so they are not told what cannot be otherwise.
+            let is_needed = self.topics.is_mistakable(&name) || io::stderr().is_terminal();
+            if is_needed && !self.is_json && self.named.borrow_mut().insert(name.clone()) {
                 remark(&plain(&format!("The topic is {name}.")));
             }
         }

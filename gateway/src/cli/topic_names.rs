@@ -2,27 +2,35 @@
 
 use hyper::HeaderMap;
 use serde_json::Value;
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
-use waybill_admin::dispatch::TOPIC_HEADER;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use waybill_admin::dispatch::{TOPIC_HEADER, UNMISTAKABLE_TOPIC_HEADER};
 
 /// The field of a JSON answer that has its topic's full name.
 const FIELD: &str = "full_name";
 
-/// The names so far. Clones share them, so that a command's connections can tell its output.
+/// The names so far, each with whether it could be mistaken for another topic. Clones share them, so that a command's
+/// connections can tell its output.
 #[derive(Clone, Debug, Default)]
-pub(super) struct TopicNames(Arc<Mutex<BTreeSet<String>>>);
+pub(super) struct TopicNames(Arc<Mutex<BTreeMap<String, bool>>>);
 
 impl TopicNames {
     /// Takes the names from a response. A node of release 0.4 sends none.
     pub fn note(&self, headers: &HeaderMap) {
-        let names = headers.get_all(TOPIC_HEADER).iter().map(|name| String::from_utf8_lossy(name.as_bytes()).into());
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(names);
+        for name in headers.get_all(TOPIC_HEADER) {
+            let is_mistakable = headers.get_all(UNMISTAKABLE_TOPIC_HEADER).iter().all(|other| other != name);
+            self.lock().insert(String::from_utf8_lossy(name.as_bytes()).into(), is_mistakable);
+        }
     }
 
     /// All names, sorted.
     pub fn all(&self) -> Vec<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+        self.lock().keys().cloned().collect()
+    }
+
+    /// Whether this is a partner's topic, or one of ours whose name a partner's topic has too.
+    pub fn is_mistakable(&self, name: &str) -> bool {
+        self.lock().get(name) == Some(&true)
     }
 
     /// The name, if the command is about exactly one topic.
@@ -45,5 +53,9 @@ impl TopicNames {
         for object in objects.iter_mut().filter_map(Value::as_object_mut) {
             object.entry(FIELD).or_insert_with(|| name.clone().into());
         }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, bool>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

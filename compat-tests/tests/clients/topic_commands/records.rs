@@ -97,7 +97,7 @@ fn bytes_stay_as_they_are(network: &Network) {
     let binary = Vec::from_iter((0..=255).cycle().take(200_000));
     acme.sends("bytes --whole --key-hex 00ff --header a=1 --header a=b=c", &binary);
     acme.sends(r"bytes --delimiter \0 --key-separator = --tombstones", b"k=two\nlines\0gone=\0");
-    acme.sends("bytes", "\r\n\n");
+    acme.sends(r"bytes --delimiter \n", "\r\n\n");
     let read = Vec::from_iter(read_all(broker, "bytes", &[0], 5).into_iter().map(|read| read.record));
     let headers = vec![("a".into(), Some(b"1".to_vec())), ("a".into(), Some(b"b=c".to_vec()))];
     let first = Record { key: Some(vec![0, 0xff]), value: Some(binary.clone()), headers, ..text("") };

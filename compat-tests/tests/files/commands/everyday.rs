@@ -36,7 +36,7 @@ fn one_file(acme: &User, globex: &User) {
     let listed = acme.list("drop");
     let offset = listed[0]["offset"].as_u64().unwrap();
     let time = listed[0]["time"].as_str().unwrap();
-    let row = json!({"name": "prüfung.pdf", "size": 5, "sender": "acme", "offset": offset, "time": time, "received_by": ["globex"]});
+    let row = json!({"name": "prüfung.pdf", "size": 5, "sender": "acme", "offset": offset, "time": time, "received_by": ["globex"], "full_name": "acme.drop"});
     assert_eq!(listed, [row]);
     acme.succeeds("ls drop", "5  acme    globex       prüfung.pdf");
     acme.succeeds("send drop prüfung.pdf --config retention.ms=86400000", "Skipped prüfung.pdf");

@@ -37,6 +37,8 @@ use waybill_tasks::BoxFuture;
 
 /// A response has this header once for each topic that its request has named. Its value is the topic's full name.
 pub const TOPIC_HEADER: &str = "waybill-topic";
+/// This header repeats those of the topics that are the node's own, and whose names no partner's topic has.
+pub const UNMISTAKABLE_TOPIC_HEADER: &str = "waybill-unmistakable-topic";
 
 /// One row of the [table](crate::operations::table).
 pub(crate) struct Entry {
@@ -56,10 +58,14 @@ pub(crate) enum Handler {
 /// Answers an HTTP request that has been admitted at the HTTP port or after a login.
 pub(crate) async fn dispatch(entry: &Entry, call: Call) -> Reply {
     let session = call.session.clone();
+    let ledgers = call.ledgers().clone();
     let mut response = run_handler(entry, call).await?;
     for topic in session.topics_meant() {
         // The names of organisations and topics consist of ASCII letters, digits and punctuation.
         let value = HeaderValue::try_from(topic.to_string()).map_err(Refused::internal)?;
+        if topic.owner == ledgers.org && ledgers.system().topics_named(&topic.name).all(|it| it.owner == ledgers.org) {
+            response.headers_mut().append(UNMISTAKABLE_TOPIC_HEADER, value.clone());
+        }
         response.headers_mut().append(TOPIC_HEADER, value);
     }
     Ok(response)

@@ -10,6 +10,7 @@ use crate::reply::{Refused, Reply, json, text};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
 use std::sync::Arc;
+use std::time::Duration;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
@@ -22,6 +23,8 @@ use waybill_protocol::error::Failure;
 use waybill_types::columns::{Column, Columns};
 use waybill_types::plural::{agreeing, count};
 
+/// How long a request waits for a node that has just started. That is enough for a small store to be checked.
+const CHECKED_WITHIN: Duration = Duration::from_secs(20);
 /// The warning of a node whose list of losses may still grow.
 const STILL_CHECKING: &str = "the node is still checking its stores since its start, so more may turn out to be lost";
 
@@ -109,6 +112,7 @@ async fn apply(
     let reconciler = reconciler(&broker)?;
     // Clients have no names for schema topics, so look those up separately. Their batches can be lost too.
     let topic = found.map(|found| found.id).or_else(|error| broker.naming.schema_topic_named(&name).ok_or(error))?;
+    let is_complete = reconciler.await_checked_stores(CHECKED_WITHIN).await;
     let batches = reconciler.give_up(&broker.ledgers, topic, without_partners).await?;
     let mut said = match batches {
         0 => format!(
@@ -134,7 +138,7 @@ async fn apply(
             let _ = write!(said, "\n{} {advice}", count(left, "batch"));
         }
     }
-    if !reconciler.has_checked_stores() {
+    if !is_complete {
         let _ = write!(said, "\n{STILL_CHECKING}");
     }
     Ok(said)
@@ -142,6 +146,8 @@ async fn apply(
 
 pub(super) async fn tell(call: Call) -> Reply {
     let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
+    let reconciler = reconciler(&call.broker).map_err(Refused::not_found)?;
+    let is_complete = reconciler.await_checked_stores(CHECKED_WITHIN).await;
     let system = call.ledgers().system();
     let org = &call.ledgers().org;
     let describe = |Loss { ledger, origin, offsets, batches, lack }| {
@@ -161,8 +167,6 @@ pub(super) async fn tell(call: Call) -> Reply {
             },
         })
     };
-    let reconciler = reconciler(&call.broker).map_err(Refused::not_found)?;
-    let is_complete = reconciler.has_checked_stores();
     let losses = reconciler.losses();
     let mut lost: Vec<_> = losses.into_iter().filter_map(describe).collect();
     lost.sort_by(|left, right| left.topic.cmp(&right.topic));

@@ -134,7 +134,7 @@ pub struct Reconciler {
     /// Whether the node has learned since its start what sinks and receipt archives have yet to write.
     knows_sinks: AtomicBool,
     /// Whether the scrub has compared the ledgers with the stores since the start.
-    has_checked_stores: AtomicBool,
+    has_checked_stores: watch::Sender<bool>,
     /// Held while a note of kept files changes, because the scrub changes those notes too.
     noting_kept: Mutex<()>,
     disposing: Semaphore,
@@ -226,7 +226,7 @@ impl Reconciler {
             partitions: Mutex::default(),
             hurry: watch::Sender::new(()),
             pulling: Turns::default(),
-            has_checked_stores: AtomicBool::new(false),
+            has_checked_stores: watch::Sender::new(false),
             is_counted: watch::Sender::new(false),
             counted_by: Instant::now() + counting::FIRST_COUNT_AWAITED,
             knows_sinks: AtomicBool::new(false),

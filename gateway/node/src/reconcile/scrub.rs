@@ -11,9 +11,8 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use waybill_connector::Decided;
 
 use waybill_consensus::replica::ReplicaHandle;
@@ -39,9 +38,11 @@ impl Pace {
 }
 
 impl Reconciler {
-    /// Whether the stores have been checked since the start. Until then, [`losses`](Self::losses) may lack some.
-    pub fn has_checked_stores(&self) -> bool {
-        self.has_checked_stores.load(Ordering::Relaxed)
+    /// Waits for the first check of the stores since the start, and returns whether it is over. Until then,
+    /// [`losses`](Self::losses) may lack some.
+    pub async fn await_checked_stores(&self, limit: Duration) -> bool {
+        let mut checked = self.has_checked_stores.subscribe();
+        timeout(limit, checked.wait_for(|is_checked| *is_checked)).await.is_ok()
     }
 }
 
@@ -57,7 +58,9 @@ pub(super) async fn run(reconciler: Arc<Reconciler>) {
         if let Err(error) = &pass {
             tracing::warn!(%error, "the scrub of the stores has failed, and will begin again");
         }
-        reconciler.has_checked_stores.fetch_or(pass.is_ok(), Ordering::Relaxed);
+        if pass.is_ok() {
+            reconciler.has_checked_stores.send_replace(true);
+        }
         match pass {
             Ok(()) if !reads => reads = true,
             Ok(()) => sleep(EVERY).await,

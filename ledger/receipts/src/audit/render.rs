@@ -22,7 +22,7 @@ pub const IS_CUT: &str =
 pub fn write_table(rows: Rows<'_>, out: &mut dyn Write) -> Result<u64, io::Error> {
     let mut count = 0;
     let is_cut = rows.is_cut();
-    let is_filtered = rows.asked.organisation.is_some() || rows.asked.passed.is_some();
+    let is_of_group = rows.asked.passed.is_some();
     for row in rows {
         let row = row.map_err(io::Error::other)?;
         if count == 0 {
@@ -33,7 +33,7 @@ pub fn write_table(rows: Rows<'_>, out: &mut dyn Write) -> Result<u64, io::Error
     }
     if is_cut {
         writeln!(out, "{IS_CUT}")?;
-    } else if count == 0 && is_filtered {
+    } else if count == 0 && is_of_group {
         writeln!(out, "no batch matches")?;
     } else if count == 0 {
         writeln!(out, "nothing was sent")?;
