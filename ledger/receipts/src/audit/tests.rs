@@ -51,6 +51,7 @@ fn golden_json() {
     let expected = serde_json::json!({
         "topic": "orders",
         "owner": "acme",
+        "full_name": "acme.orders",
         "partition": 0,
         "first_offset": 5,
         "last_offset": 5,
