@@ -1,5 +1,6 @@
 //! Tests the way from empty directories to an exchange, with `waybill init`, `invite`, `join`, `approve` and `status`.
 
+mod applying;
 mod approvals;
 mod budgets;
 mod consent;

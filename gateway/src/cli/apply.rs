@@ -2,21 +2,18 @@
 //!
 //! Changes and new invitation codes go to standard output, and remarks go to standard error.
 
-use super::client::{Preferred, Target, ask, send};
-use super::invite::Inviting;
+mod carrying_out;
+
+use super::client::{Preferred, ask};
+use super::confirm::{self, AsShown, Repeated};
 use super::output::{complain, remark};
 use super::{CliError, NodeArguments, Output, runtime};
-use futures_util::stream::{self, StreamExt};
+use carrying_out::{carry_out, tell};
 use serde_json::json;
 use std::path::{Path, PathBuf};
-use waybill_admin::operations::declaration::{Current, Plan, ShowDeclaration, Step, Wanted};
-use waybill_admin::operations::invitations::InvitationCommand;
+use waybill_admin::operations::declaration::{Current, Plan, ShowDeclaration, Wanted, check_text_size};
 use waybill_storage::text_file;
-use waybill_types::network::Role;
 use waybill_types::plural::{agreeing, count};
-
-/// The number of steps that are sent concurrently. Steps that arrive together are sequenced in one block.
-const STEPS_AT_ONCE: usize = 8;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -29,18 +26,21 @@ pub(super) struct Arguments {
     /// Also take away the grants, invitations, budgets, feeds, ACLs and quotas that the file lacks.
     #[arg(long)]
     prune: bool,
+    /// Prune even by a file without entries, which takes everything away.
+    #[arg(long, requires = "prune")]
+    allow_empty: bool,
+    #[command(flatten)]
+    as_shown: AsShown,
     /// Instead, print today's state as such a file.
-    #[arg(long, conflicts_with_all = ["file", "dry_run", "prune"])]
+    #[arg(long, conflicts_with_all = ["file", "dry_run", "prune", "as_shown"])]
     export: bool,
     #[command(flatten)]
     node: NodeArguments,
 }
 
-pub(super) fn run(Arguments { file, dry_run, prune, node, .. }: Arguments, out: &Output) -> Result<(), CliError> {
+pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
+    let Arguments { ref file, dry_run, prune, ref node, .. } = arguments;
     let wanted = file.as_deref().map(read).transpose()?;
-    if let Some(file) = file.filter(|_| prune && !dry_run && wanted.as_ref().is_some_and(Wanted::is_empty)) {
-        return Err(CliError::file(&file, "it has no entries, so --prune would take everything away: is it whole?"));
-    }
     let address = node.address(Preferred::Trader)?;
     let runtime = runtime()?;
     let current: Current = runtime.block_on(ask(&address, &ShowDeclaration))?;
@@ -51,6 +51,18 @@ pub(super) fn run(Arguments { file, dry_run, prune, node, .. }: Arguments, out: 
 
     let plan =
         Plan::new(&wanted, &current, prune).map_err(|error| CliError::Usage(format!("the node's state: {error}")))?;
+    let digest = confirm::Plan::from(plan.digest(&current.organisation));
+    let empties = wanted.is_empty() && plan.pruned > 0 && !arguments.allow_empty;
+    if let Some(file) = file.as_ref().filter(|_| empties && !dry_run) {
+        return Err(CliError::file(file, emptying(&plan)));
+    }
+    // A command that is repeated after it has succeeded finds nothing to do, and may succeed again.
+    if !dry_run && plan.count() > 0 && !arguments.as_shown.covers(&digest) {
+        let reason = "nothing is changed, because the changes are not those of the preview: the file or the node's state \
+                      differs now. To see them, run";
+        let preview = Repeated::typed(out).without_option("--as-shown").with_flag("--dry-run");
+        return Err(preview.unconfirmed(reason.into(), out));
+    }
     out.fields(json!({
         "dry_run": dry_run,
         "changes": [],
@@ -65,7 +77,7 @@ pub(super) fn run(Arguments { file, dry_run, prune, node, .. }: Arguments, out: 
         plan.invite.iter().for_each(|org| tell(format!("invite {org}"), out));
         0
     } else {
-        runtime.block_on(carry_out(&plan, &address, &node, out))
+        runtime.block_on(carry_out(&plan, current.grants_per_step, &address, node, out))
     };
 
     plan.refused.iter().for_each(|line| complain(&format!("NOT DONE, {line}")));
@@ -76,14 +88,38 @@ pub(super) fn run(Arguments { file, dry_run, prune, node, .. }: Arguments, out: 
             count(plan.unpruned, "thing")
         ));
     }
-    let failed = failed + plan.refused.len();
+    if empties {
+        remark("The file has no entries, so --prune takes everything away: is it whole?");
+    }
+    let offer = (dry_run && prune && plan.count() > 0).then(|| offer(&digest, empties, out));
+    conclude(&plan, failed + plan.refused.len(), dry_run, &offer.unwrap_or_default())
+}
+
+fn emptying(plan: &Plan) -> String {
+    format!(
+        "it has no entries, so --prune would take everything away, which is {}: is it whole? If you mean that, add \
+         --allow-empty",
+        count(plan.pruned, "thing")
+    )
+}
+
+/// Returns the end of a preview: the command that makes these changes and no others. It goes to standard error, since
+/// scripts take each line of standard output for a change.
+fn offer(digest: &confirm::Plan, empties: bool, out: &Output) -> String {
+    let command = Repeated::typed(out).without_flag("--dry-run");
+    let command = if empties { command.with_flag("--allow-empty") } else { command };
+    format!("\nTo make exactly the changes above, run:\n{}", command.as_shown(digest).quoted(out))
+}
+
+/// Sums up, and fails if any change was not made. `offer` comes last in either case.
+fn conclude(plan: &Plan, failed: usize, dry_run: bool, offer: &str) -> Result<(), CliError> {
     match (plan.count() + plan.refused.len(), failed) {
         (0, _) => remark("Nothing needs to change now."),
-        (all, 0) if dry_run => remark(&format!("{} would be made. Nothing was changed.", count(all, "change"))),
+        (all, 0) if dry_run => remark(&format!("{} would be made. Nothing was changed.{offer}", count(all, "change"))),
         (all, 0) => remark(&format!("{} {} made.", count(all, "change"), agreeing(all, "was", "were"))),
         (all, _) => {
             return Err(CliError::Incomplete(format!(
-                "{failed} of {} {} not made: run this again when that is mended",
+                "{failed} of {} {} not made: run this again when that is mended{offer}",
                 count(all, "change"),
                 agreeing(failed, "was", "were")
             )));
@@ -95,6 +131,7 @@ pub(super) fn run(Arguments { file, dry_run, prune, node, .. }: Arguments, out: 
 fn read(path: &Path) -> Result<Wanted, CliError> {
     let text = text_file::read(path).map_err(|error| CliError::Unreadable(path.to_owned(), error))?;
     let mistake = |error: String| CliError::file(path, for_terminal(&error));
+    check_text_size(&text).map_err(mistake)?;
     let file = toml_edit::de::from_str(&text).map_err(|error| mistake(error.to_string()))?;
     Wanted::of(&file).map_err(|error| mistake(error.to_string()))
 }
@@ -112,66 +149,6 @@ fn for_terminal(message: &str) -> String {
         line.replace(|letter: char| letter.is_control() && letter != '\t', "\u{fffd}")
     };
     Vec::from_iter(message.lines().map(line)).join("\n")
-}
-
-/// Carries out the plan, and returns the number of changes that were not made.
-async fn carry_out(plan: &Plan, address: &Target, node: &NodeArguments, out: &Output) -> usize {
-    let mut failed = 0;
-    for (number, stage) in plan.stages.iter().enumerate() {
-        let take = async |step: &Step| report(step, send(address, step).await.map(drop), out);
-        let outcomes: Vec<bool> = stream::iter(stage).map(take).buffered(STEPS_AT_ONCE).collect().await;
-        let refused = || stage.iter().zip(&outcomes).filter(|(_, is_made)| !**is_made).map(|(step, _)| step);
-        failed += refused().count();
-        if refused().any(Step::restricts_partner) {
-            complain("the later changes are left out, since they could give more access than the file does");
-            failed += plan.stages[number + 1..].iter().map(Vec::len).sum::<usize>();
-            break;
-        }
-    }
-    for org in &plan.withdraw {
-        let command = InvitationCommand::Withdraw { organisation: org.clone() };
-        let withdrawn = send(address, &command).await.map(drop);
-        failed += usize::from(!report(format!("withdraw the invitation of {org}"), withdrawn, out));
-    }
-    if plan.invite.is_empty() {
-        return failed;
-    }
-    let inviting = match Inviting::begin(node).await {
-        Ok(inviting) => inviting,
-        Err(error) => {
-            complain(&format!("nobody is invited: {error}"));
-            return failed + plan.invite.len();
-        }
-    };
-    for org in &plan.invite {
-        match inviting.issue(org.clone(), Role::Member, None, None).await {
-            Ok((draft, _)) => {
-                say!(out, "invite {org}: {} (words: {})", draft.code, draft.words);
-                out.push("changes", format!("invite {org}").into());
-                let code = draft.code.to_string();
-                out.push("invitations", json!({ "organisation": org.as_str(), "code": code, "words": draft.words }));
-            }
-            Err(error) => failed += usize::from(!report(format!("invite {org}"), Err(error), out)),
-        }
-    }
-    failed
-}
-
-/// Reports the outcome of a change, and returns whether the change was made.
-fn report(change: impl std::fmt::Display, outcome: Result<(), CliError>, out: &Output) -> bool {
-    match &outcome {
-        Ok(()) => tell(change, out),
-        Err(error) => {
-            complain(&format!("NOT DONE, {change}: {error}"));
-            out.push("not_done", format!("{change}: {error}").into());
-        }
-    }
-    outcome.is_ok()
-}
-
-fn tell(change: impl std::fmt::Display, out: &Output) {
-    say!(out, "{change}");
-    out.push("changes", change.to_string().into());
 }
 
 #[cfg(test)]

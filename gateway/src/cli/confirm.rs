@@ -102,11 +102,16 @@ impl<'a> Repeated<'a> {
         repeated
     }
 
+    /// Adds an option that has no value, unless it was typed.
+    pub fn with_flag(self, flag: &str) -> Self {
+        let mut repeated = self.without_flag(flag);
+        repeated.added.push(flag.into());
+        repeated
+    }
+
     /// Adds `--yes`.
     pub fn with_yes(self) -> Self {
-        let mut repeated = self.without_flag("--yes");
-        repeated.added.push("--yes".into());
-        repeated
+        self.with_flag("--yes")
     }
 
     /// Adds the option that holds the command to a plan.
@@ -131,7 +136,7 @@ impl<'a> Repeated<'a> {
     }
 
     /// Quotes the command for a shell, and adds it to what `--json` prints.
-    fn quoted(self, out: &Output) -> String {
+    pub fn quoted(self, out: &Output) -> String {
         let added = self.added.iter().map(OsStr::new);
         let words = self.options.into_iter().chain(added).chain(self.arguments.iter().map(AsRef::as_ref));
         let command = Vec::from_iter(words.map(word)).join(" ");

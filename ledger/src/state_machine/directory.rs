@@ -229,14 +229,15 @@ impl SystemState {
         self.local.iter().flat_map(|local| self.unforwarded(&local.home, &local.lost))
     }
 
-    /// Our restrictions that another writer may not know of, oldest first. They are in force at our own nodes.
+    /// Our restrictions that another writer may not know of, oldest first. They are in force at our own nodes,
+    /// except that one which also gives access must first be on the system ledger.
     pub fn pending_restrictions(&self) -> impl Iterator<Item = &Queued> {
         let unknown = self.home().into_iter().flat_map(|home| {
             home.queue().iter().filter(|queued| queued.numbered.number > home.informed() && queued.refused.is_none())
         });
         // Leave out our responses to other owners' grants, which do not concern the writers of our own topics.
         let of_our_topics = unknown.filter(|queued| !matches!(*queued.numbered.change, SystemChange::Respond(_)));
-        of_our_topics.filter(|queued| queued.numbered.change.only_restricts())
+        of_our_topics.filter(|queued| queued.numbered.change.restricts())
     }
 
     fn unforwarded<'a>(&self, home: &'a Home, lost: &Lost) -> impl Iterator<Item = &'a Queued> + use<'a> {

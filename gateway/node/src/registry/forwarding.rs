@@ -187,7 +187,7 @@ pub fn pending(system: &SystemState) -> Vec<Pending> {
     let told = |Queued { numbered, time_ms, .. }: &Queued| Pending {
         time_ms: *time_ms,
         change: describe(system, &numbered.change),
-        is_in_force_here: numbered.change.only_restricts(),
+        is_in_force_here: numbered.change.only_restricts() || numbered.number < first_queued,
         is_forwarded: numbered.number < first_queued,
     };
     forwarded.chain(system.queued()).map(told).collect()

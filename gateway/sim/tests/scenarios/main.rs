@@ -3,6 +3,7 @@
 mod absences;
 mod alone;
 mod answers;
+mod applying;
 mod archive_sources;
 mod attacks;
 mod backup_runs;

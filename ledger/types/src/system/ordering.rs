@@ -4,6 +4,7 @@
 //! changes of access. All need rules 0.3.
 
 use super::{CreateTopic, SystemChange};
+use crate::access::Grant;
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::codec_struct;
 use crate::ids::{NodeId, TopicId};
@@ -92,14 +93,37 @@ impl SystemChange {
             _ => false,
         }
     }
+
+    /// Whether the change takes access away, whatever else it does. Giving a grant another expiry does not count.
+    pub fn restricts(&self) -> bool {
+        let SystemChange::AlterAccess(change) = self.unnumbered() else { return self.only_restricts() };
+        let without_expiry = |grant: &Grant| Grant { until_ms: None, ..grant.clone() };
+        let is_renewed = |old: &Grant| change.added.iter().any(|new| without_expiry(new) == without_expiry(old));
+        change.removed.iter().any(|rule| rule.allow && !is_renewed(rule)) || change.added.iter().any(|rule| !rule.allow)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::AlterAccess;
+    use crate::access::{AlterAccess, PartnerOperation, TopicPattern};
     use crate::holds::{EndPartnerHold, HoldPartner, HoldScope};
     use crate::ids::OrgId;
+
+    #[test]
+    fn narrowing_a_grant_restricts_and_renewing_one_does_not() {
+        let grant = |topics: &str, until_ms| Grant {
+            topics: TopicPattern::from(topics),
+            partner: None,
+            operation: PartnerOperation::Read,
+            allow: true,
+            until_ms,
+        };
+        let replacing =
+            |old, new| SystemChange::AlterAccess(AlterAccess { removed: Vec::from([old]), added: Vec::from([new]) });
+        assert!(replacing(grant("lab-*", None), grant("lab-1", None)).restricts());
+        assert!(!replacing(grant("lab-1", Some(5)), grant("lab-1", Some(9))).restricts());
+    }
 
     #[test]
     fn only_changes_of_access_carry_a_number() {

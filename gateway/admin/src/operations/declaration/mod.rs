@@ -13,21 +13,27 @@
 //! |---|---|
 //! | this one | the structure of the file |
 //! | `scalars` | the ways in which TOML can write a value |
+//! | `size` | the limits that keep a file within memory |
 //! | `wanted` | a file with its templates filled in, and validated |
 //! | `plan` | the steps from one state to another |
+//! | `step` | one change, and its words |
 //! | `state` | the node's report of its current state |
 //! | `steps` | the node's code that takes a step |
 
 mod plan;
 mod scalars;
+mod size;
 pub(super) mod state;
+mod step;
 pub(super) mod steps;
 #[cfg(test)]
 mod tests;
 mod wanted;
 
-pub use plan::{Plan, Step};
+pub use plan::Plan;
+pub use size::check_text_size;
 pub use state::{Current, ShowDeclaration};
+pub use step::Step;
 pub use wanted::{DeclarationError, Wanted};
 
 use serde::{Deserialize, Serialize};

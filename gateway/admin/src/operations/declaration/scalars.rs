@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 /// The key of the table in which the TOML library wraps a date or a time.
 const DATE_KEY: &str = "$__toml_private_datetime";
+/// No setting has a longer name. The name of a table is copied into each of its entries, so it needs a limit.
+const NAME_BYTES_MAX: usize = 255;
 
 #[derive(Deserialize)]
 #[serde(untagged)]
@@ -50,6 +52,9 @@ pub(super) fn settings<'de, D: Deserializer<'de>>(input: D) -> Result<BTreeMap<S
     let mut left = Vec::from_iter(BTreeMap::<String, Value>::deserialize(input)?);
     let mut flat = BTreeMap::new();
     while let Some((name, value)) = left.pop() {
+        if name.len() > NAME_BYTES_MAX {
+            return Err(serde::de::Error::custom(format!("no setting has a name of over {NAME_BYTES_MAX} bytes")));
+        }
         match value {
             Value::Table(table) => {
                 left.extend(table.into_iter().map(|(rest, value)| (format!("{name}.{rest}"), value)))

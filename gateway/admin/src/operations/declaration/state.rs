@@ -1,5 +1,6 @@
 //! This module reports the node's current state in the form of a file for `waybill apply`.
 
+use super::steps::grants_per_step;
 use super::wanted::{DEFAULT_ENTITY, USER_PREFIX};
 use super::{Access, AclEntry, Budget, Declaration, FeedEntry, GrantEntry, QuotaEntry, TopicEntry};
 use crate::dispatch::{Call, Question, Request};
@@ -47,6 +48,10 @@ pub struct Current {
     pub invited: BTreeSet<String>,
     /// The topics that can be feeds, by their names in a file.
     pub readable: BTreeSet<String>,
+    /// How many grants the node changes in one [`Step::Grants`](super::Step::Grants). It is 0 for a release before 0.5,
+    /// which does not know that step.
+    #[serde(default)]
+    pub grants_per_step: usize,
 }
 
 pub(in crate::operations) async fn show(call: Call) -> Result<Current, Refused> {
@@ -104,6 +109,7 @@ fn current(broker: &Broker, session: &Session) -> Current {
         in_network: present.into_iter().map(OrgId::to_string).collect(),
         removed: removed.into_iter().map(OrgId::to_string).collect(),
         invited: invited.iter().map(OrgId::to_string).collect(),
+        grants_per_step: grants_per_step(ledgers),
         readable: readable.map(|topic| lasting_name(ledgers, topic)).collect(),
     }
 }

@@ -1,19 +1,26 @@
 //! This module takes the steps of a plan for `waybill apply`, one for each request.
 
 use super::TopicEntry;
-use super::plan::{Step, entity_name, rate_name};
+use super::step::{Step, entity_name, rate_name};
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call};
 use crate::operations::{acls, topics};
 use crate::reply::{Refused, Reply, text};
 use crate::wire::Hex;
+use axum::http::StatusCode;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_broker::access::rules::Rule;
 use waybill_broker::audit::{Change, Explain};
 use waybill_broker::broker::Broker;
 use waybill_ledger::organisation::{Answer, Command, QuotaChange};
+use waybill_node::ledgers::Ledgers;
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::access::{AlterAccess, Grant};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// The most grants in one step. With the longest names, that is a third of the largest entry of the system ledger, and
+/// in hexadecimal two thirds of the largest request.
+const GRANTS_PER_STEP_MAX: usize = 500;
 
 /// Sets or removes a quota on a byte rate.
 pub(in crate::operations) struct SetQuota(QuotaChange);
@@ -50,6 +57,7 @@ pub(in crate::operations) async fn take(mut call: Call) -> Reply {
         Step::RemoveAcl(Hex(acl)) => alter_rules(call, vec![Rule::User(acl)], Vec::new()).await,
         Step::Grant(Hex(grant)) => alter_rules(call, Vec::new(), vec![Rule::Partner(grant)]).await,
         Step::Revoke(Hex(grant)) => alter_rules(call, vec![Rule::Partner(grant)], Vec::new()).await,
+        Step::Grants(Hex(change)) => alter_grants(call, change).await,
         Step::Budget(command) => run(call, command).await,
         Step::Feed(command) => run(call, command).await,
         Step::Quota(Hex(change)) if change.key.is_byte_rate() => run(call, SetQuota(change)).await,
@@ -57,7 +65,31 @@ pub(in crate::operations) async fn take(mut call: Call) -> Reply {
     }
 }
 
-/// Executes a step's command. Every failure of a step has status 409, whatever it has at the command's own route.
+/// How many grants one step can change. A network that hides its members gives each grant an entry of its own, so that
+/// the other parties of a topic learn nothing of a member's other topics.
+pub(super) fn grants_per_step(ledgers: &Ledgers) -> usize {
+    if ledgers.system().hides_members() { 1 } else { GRANTS_PER_STEP_MAX }
+}
+
+/// Changes all these grants or none. The status is 503 if a ledger does not answer, so that the command goes on to the
+/// removals, which need no partner, and does not first wait for each addition in turn.
+async fn alter_grants(call: Call, AlterAccess { removed, added }: AlterAccess) -> Reply {
+    let limit = grants_per_step(call.ledgers());
+    if !(1..=limit).contains(&(removed.len() + added.len())) {
+        return Err(Refused::conflict(format!("a step changes from 1 to {limit} grants")));
+    }
+    let rules = |grants: Vec<Grant>| grants.into_iter().map(Rule::Partner).collect();
+    let altered = call.session.alter_rules(rules(removed), rules(added), Instant::now() + TIMEOUT).await;
+    altered.map_err(|failure: Failure| match failure.refusal {
+        Refusal::RequestTimedOut | Refusal::QuorumUnavailable | Refusal::CoordinatorUnavailable => {
+            Refused(StatusCode::SERVICE_UNAVAILABLE, failure.explain().to_string())
+        }
+        _ => Refused::conflict(failure.explain()),
+    })?;
+    text("done")
+}
+
+/// Executes a step's command. Every failure of such a step has status 409, whatever it has at the command's own route.
 async fn run(call: Call, command: impl AdminCommand + Send) -> Reply {
     call.run(command).await.map_err(Refused::conflict)?;
     text("done")

@@ -58,7 +58,7 @@ fn only_pruning_takes_anything_away_and_never_a_topic() {
     let (kept, plan) = steps(&nobody, &current, false);
     assert_eq!((kept.len(), plan.unpruned), (0, 3));
     let expected =
-        ["reset the budget of globex", "revoke: globex may read orders-globex", "feed globex.invoices expects nothing"];
+        ["reset the budget of globex", "feed globex.invoices expects nothing", "revoke: globex may read orders-globex"];
     assert_eq!(steps(&nobody, &current, true).0, expected);
 }
 
@@ -71,6 +71,58 @@ fn a_denial_comes_before_its_grant_and_goes_after_it() {
     assert_eq!(added, ["deny: globex must not read lab-x", "grant: globex may read lab-*"]);
     let removed = steps(&Declaration::default(), &having(with), true).0;
     assert_eq!(removed, ["revoke: globex may read lab-*", "lift the denial: globex must not read lab-x"]);
+}
+
+/// A file in which these partners may read these topics. The partner `*` stands for every organisation.
+fn reading(all: &[(&str, &[&str])]) -> Declaration {
+    let grants = |topics: &[&str]| Vec::from_iter(topics.iter().map(|it| json!({ "topics": it, "access": "read" })));
+    let (everyone, named): (Vec<_>, Vec<_>) = all.iter().copied().partition(|(name, _)| *name == "*");
+    let partners = named.into_iter().map(|(name, topics)| json!({ "name": name, "grant": grants(topics) }));
+    let for_all = everyone.into_iter().flat_map(|(_, topics)| grants(topics));
+    file(json!({ "grant": Vec::from_iter(for_all), "partner": Vec::from_iter(partners) }))
+}
+
+/// The groups of steps that prune the node from one file to another.
+fn groups(before: Declaration, after: &Declaration) -> Vec<Vec<String>> {
+    let in_network = ["globex", "initech", "umbrella"].map(str::to_owned).into();
+    let (_, plan) = steps(after, &Current { in_network, ..having(before) }, true);
+    let groups = plan.stages.iter().flat_map(|stage| Plan::groups(stage));
+    groups.map(|group| group.iter().map(Step::to_string).collect()).collect()
+}
+
+#[test]
+fn a_partners_grants_change_together_with_the_additions_first_and_mere_revocations_go_ahead() {
+    let before = reading(&[("globex", &["a*", "c*"]), ("initech", &["b*"]), ("umbrella", &["d"])]);
+    let after = reading(&[("globex", &["a", "c"]), ("initech", &["b"])]);
+    let of_globex = [
+        "grant: globex may read a",
+        "grant: globex may read c",
+        "revoke: globex may read a*",
+        "revoke: globex may read c*",
+    ];
+    let of_initech = ["grant: initech may read b", "revoke: initech may read b*"];
+    assert_eq!(groups(before, &after), [&["revoke: umbrella may read d"][..], &of_globex, &of_initech]);
+}
+
+#[test]
+fn a_grant_for_everybody_and_the_partners_own_replace_each_other_without_a_gap() {
+    let for_all = reading(&[("*", &["prices"])]);
+    let for_one = reading(&[("globex", &["prices"])]);
+    let narrowed = [["grant: globex may read prices"], ["revoke: every partner may read prices"]];
+    assert_eq!(groups(for_all.clone(), &for_one), narrowed);
+    let widened = [["grant: every partner may read prices"], ["revoke: globex may read prices"]];
+    assert_eq!(groups(for_one, &for_all), widened);
+}
+
+#[test]
+fn the_digest_changes_with_any_removal_and_with_the_organisation() {
+    let digest = |topics, organisation| {
+        let (_, plan) = steps(&suppliers(&[]), &having(reading(&[("globex", topics)])), true);
+        plan.digest(organisation)
+    };
+    let shown = digest(&["a"], "acme");
+    assert_eq!(digest(&["a"], "acme"), shown);
+    assert!(![digest(&["a", "b"], "acme"), digest(&["b"], "acme"), digest(&["a"], "hooli")].contains(&shown));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! Everything that can be checked without a node is checked here, before anything is changed.
 
-use super::{Access, AclEntry, Budget, Declaration, FeedEntry, GrantEntry, QuotaEntry, TopicEntry};
+use super::{Access, AclEntry, Budget, Declaration, FeedEntry, GrantEntry, QuotaEntry, TopicEntry, size};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use waybill_ledger::organisation::partners::Limit;
@@ -15,7 +15,7 @@ use waybill_types::access::{Grant, PartnerOperation, TopicPattern};
 use waybill_types::calendar::parse_utc;
 use waybill_types::{OrgId, Rules};
 
-const PLACEHOLDER: &str = "{partner}";
+pub(super) const PLACEHOLDER: &str = "{partner}";
 pub(super) const DEFAULT_ENTITY: &str = "<default>";
 pub(super) const USER_PREFIX: &str = "User:";
 /// Kafka's name of the only resource of the kind `Cluster`.
@@ -56,6 +56,7 @@ impl Wanted {
         if file.name.is_some() || file.kind.is_some() || file.budget.is_some() {
             return Err(at(String::new())("name, kind and budget belong below a line [[partner]]".into()));
         }
+        size::check_filled(file).map_err(at(String::new()))?;
         let mut wanted = Wanted::default();
         wanted.add(file, None).map_err(at(String::new()))?;
         for (kind, template) in &file.template {
