@@ -3,6 +3,7 @@
 //! The digest of the genesis identifies the network, and every signature and certificate is bound to it.
 
 mod agreement;
+mod for_receipts;
 
 pub use agreement::{Agreement, is_same_change, load_part, parse_changes, render_changes, save_part};
 pub use waybill_types::address::split_address;

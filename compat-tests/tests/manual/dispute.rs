@@ -149,8 +149,9 @@ impl Dispute {
     fn mail_the_certificate(&mut self) {
         let page = fs::read_to_string(self.globex.path("order-4711.html")).unwrap();
         fs::write(self.expert.path("order-4711.html"), page.replace('\n', "\r\n")).unwrap();
-        fs::copy(self.globex.path("node/genesis.json"), self.expert.path("genesis.json")).unwrap();
         self.follow("Mail it");
+        fs::copy(self.globex.path("genesis.json"), self.expert.path("genesis.json")).unwrap();
+        self.follow("Have it checked");
     }
 
     fn fill_in(&mut self, printed: &str, real: &str) {

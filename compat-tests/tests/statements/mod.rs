@@ -2,6 +2,7 @@
 
 mod archive;
 mod authority;
+mod genesis;
 mod lasting;
 mod monthly;
 

@@ -108,7 +108,7 @@ fn rows(machine: &Machine, folder: &str) -> Vec<String> {
     let rows = Vec::from_iter(table.lines().skip(1).map(|row| Vec::from_iter(row.split(','))));
     let mut proved = BTreeSet::new();
     for receipt in files(&folder, "receipt") {
-        let verdict: Value = serde_json::from_str(&verified(&receipt, &machine.path("node/genesis.json"))).unwrap();
+        let verdict: Value = serde_json::from_str(&verified(&receipt, &folder.join("genesis.json"))).unwrap();
         for story in verdict["stories"].as_array().unwrap() {
             assert!(!story["events"].to_string().contains("initech"), "{story}");
             proved

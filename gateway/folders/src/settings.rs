@@ -26,7 +26,7 @@ pub struct ReceiptArchiveSettings {
     pub path: String,
     /// Where the receipts go.
     pub medium: Medium,
-    /// The node's genesis file, of which the archive gets a copy.
+    /// The node's genesis file, from which the archive's is made.
     pub genesis: PathBuf,
     /// The names of the topics to archive. If there are no patterns, all topics are archived.
     pub topics: Patterns,

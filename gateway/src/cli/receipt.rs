@@ -4,6 +4,7 @@ mod by_key;
 mod certificate;
 mod compare;
 pub(super) mod content;
+mod genesis;
 
 use super::client::{Preferred, Target, download};
 use super::find::ByKeyArguments;
@@ -42,6 +43,10 @@ pub(super) enum ReceiptCommand {
     Certificate(certificate::CertificateArguments),
     /// Write the page that checks certificates in a browser, without running them.
     Checker(certificate::CheckerArguments),
+    /// Write the genesis file to hand on with receipts, offline.
+    ///
+    /// Unlike a node's own, it lists no members.
+    Genesis(genesis::Arguments),
 }
 
 #[derive(Debug, clap::Args)]
@@ -113,6 +118,7 @@ pub(super) fn run(command: &ReceiptCommand, out: &Output) -> Result<(), CliError
         ReceiptCommand::Export(arguments) => return export(arguments, out),
         ReceiptCommand::Certificate(arguments) => return certificate::of_receipt(arguments, out),
         ReceiptCommand::Checker(arguments) => return certificate::checker(arguments, out),
+        ReceiptCommand::Genesis(arguments) => return genesis::run(arguments, out),
         ReceiptCommand::Verify(arguments) => (arguments, arguments.explain),
         ReceiptCommand::Explain(arguments) => (arguments, true),
     };

@@ -2,6 +2,7 @@
 
 use super::client::{Preferred, download};
 use super::error::AskError;
+use super::output::remark;
 use super::{CliError, NodeArguments, Output, runtime};
 use bytes::{Buf, BytesMut};
 use hyper::StatusCode;
@@ -11,7 +12,7 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use waybill_admin::operations::statements::ExportStatement;
-use waybill_receipts::statement::{Month, SUMMARY_FILE};
+use waybill_receipts::statement::{GENESIS_FILE, Month, SUMMARY_FILE};
 use waybill_types::OrgId;
 
 #[derive(Debug, clap::Args)]
@@ -71,6 +72,11 @@ pub(super) fn run(Arguments { partner, month, output, node }: Arguments, out: &O
         entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect::<io::Result<BTreeSet<_>>>()
     });
     let files = names.map_err(|error| CliError::file(&output, error))?;
+    if !files.contains(GENESIS_FILE) {
+        remark(
+            "The node's release puts no genesis file into a statement. `waybill receipt genesis` writes the one to hand on.",
+        );
+    }
     let dir = super::output::path(&output);
     out.fields(json!({ "partner": partner.as_str(), "month": month.to_string(), "dir": dir, "files": files }));
     out.say(format_args!("{summary}\nThe statement, its table and its receipts are in {}", output.display()))

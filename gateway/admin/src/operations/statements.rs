@@ -11,9 +11,11 @@ use bytes::Bytes;
 use futures_util::{TryStreamExt, stream};
 use tokio::sync::{Semaphore, mpsc};
 use waybill_ledger::evidence::SourceError;
+use waybill_ledger::genesis::Agreement;
+use waybill_ledger::global::GlobalLedger;
 use waybill_node::ledgers::Ledgers;
 use waybill_receipts::statement;
-use waybill_receipts::statement::{Local, Month, Query};
+use waybill_receipts::statement::{GENESIS_FILE, Local, Month, Query};
 use waybill_tasks::{block_on, spawn_blocking};
 use waybill_types::OrgId;
 
@@ -41,6 +43,7 @@ pub(super) async fn send(call: Call) -> Reply {
         |_| Refused(axum::http::StatusCode::SERVICE_UNAVAILABLE, "the node is busy with other statements".into());
     let turn = RUNNING.try_acquire().map_err(busy)?;
     let node = call.ledgers().consensus.clone();
+    let signed = call.broker.signed_genesis.clone();
     let (sender, mut pieces) = mpsc::channel(1);
     spawn_blocking("http-request", move || {
         let _turn = turn;
@@ -53,13 +56,23 @@ pub(super) async fn send(call: Call) -> Reply {
             replica: node.replica(ledger).map(|replica| replica.reader.clone()),
             is_behind: node.lacks_stranded_blocks(ledger),
         };
-        if let Err(error) = statement::write(node.global(), &query, &local_of, &mut send) {
+        let written = genesis_file(node.global(), &signed)
+            .and_then(|genesis| send(GENESIS_FILE, genesis.into()))
+            .and_then(|()| statement::write(node.global(), &query, &local_of, &mut send));
+        if let Err(error) = written {
             let _ = block_on(sender.send(Err(error)));
         }
     });
     let pieces = stream::poll_fn(move |context| pieces.poll_recv(context));
     let pieces = pieces.inspect_err(|error| tracing::warn!(%error, "aborted a statement"));
     typed("application/octet-stream", Body::from_stream(pieces))
+}
+
+/// Returns the genesis file that goes with the statement. It names no hidden member.
+fn genesis_file(global: &GlobalLedger, signed: &Agreement) -> Result<String, SourceError> {
+    // A hub has thousands of changes, and need not read them only to leave all out.
+    let changes = if signed.genesis.rules.keys_need_roots() { Vec::new() } else { global.network_changes()? };
+    Ok(signed.for_receipts(&changes)?.to_json())
 }
 
 fn query(ledgers: &Ledgers, query: &str) -> Result<Query, Refused> {

@@ -114,10 +114,12 @@ impl Destination {
         Ok(found.genesis.network_id().0.to_string())
     }
 
-    /// Starts a new archive, by writing its README and the genesis file.
+    /// Starts a new archive, by writing its README and the genesis file. That file is handed on with the archive's
+    /// receipts, so it must not list the members.
     pub async fn begin(&self) -> io::Result<()> {
         let path = self.genesis.clone();
-        let genesis = blocking(move || Agreement::load(&path)).await.map_err(io::Error::other)?.to_json();
+        let load = move || Agreement::load(&path).and_then(|whole| whole.for_receipts(whole.changes()));
+        let genesis = blocking(load).await.map_err(io::Error::other)?.to_json();
         self.put(README_FILE, README.into()).await?;
         self.put(GENESIS_FILE, genesis.into()).await
     }

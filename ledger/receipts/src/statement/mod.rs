@@ -28,6 +28,8 @@ use waybill_types::{LedgerId, Offset, OrgId};
 
 /// The name of the file with the totals and what is missing. It is written last.
 pub const SUMMARY_FILE: &str = "statement.txt";
+/// The name of the genesis file against which the statement's receipts verify.
+pub const GENESIS_FILE: &str = "genesis.json";
 const TABLE_FILE: &str = "statement.csv";
 /// The maximum number of batches in one receipt, which is held in memory until it is complete.
 const BATCHES_PER_RECEIPT: usize = 10_000;

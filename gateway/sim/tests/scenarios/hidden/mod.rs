@@ -3,6 +3,7 @@
 //! Acme is the buyer, and the other organisations are its suppliers.
 
 mod deciding;
+mod handing_on;
 mod recovery;
 mod running;
 mod secrecy;
