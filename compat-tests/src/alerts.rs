@@ -18,3 +18,11 @@ pub fn expect(address: &str, kind: &str, organisation: Option<&str>) -> Value {
         list(address).into_iter().find(|alert| alert["kind"] == kind && alert["organisation"].as_str() == organisation)
     })
 }
+
+/// Waits until there is an alert of this kind, and all of them are over.
+pub fn expect_end(address: &str, kind: &str) {
+    eventually(&format!("the alert {kind} is over"), LIMIT, || {
+        let alerts = Vec::from_iter(list(address).into_iter().filter(|alert| alert["kind"] == kind));
+        (!alerts.is_empty() && alerts.iter().all(|alert| alert["over"].is_string())).then_some(())
+    });
+}

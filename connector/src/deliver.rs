@@ -73,6 +73,7 @@ pub(crate) struct Delivery {
     flights: Flights,
     /// When the last pulled payload was accepted for storing.
     landed_at: parking_lot::Mutex<Option<Instant>>,
+    store_outcomes: landing::StoreOutcomes,
     /// The batches that we have sent or signed for but could not supply when asked, by their ledger and their first and
     /// last offsets.
     pub missed: parking_lot::Mutex<BTreeSet<(LedgerId, Offset, Offset)>>,
@@ -103,6 +104,7 @@ impl Delivery {
             key_queues: KeyQueues::default(),
             puller: Arc::new(Puller::new(pulling, ledgers.clone(), options.pull.clone())),
             evidence,
+            store_outcomes: landing::StoreOutcomes::watch(&ledgers.findings()),
             ledgers,
             flights: Flights::default(),
             landed_at: Default::default(),

@@ -2,7 +2,14 @@
 //!
 //! Any layer can put a [`Finding`] into the node's [`Findings`]. The gateway takes the findings out and writes them to
 //! the organisation's ledger, where they become [alerts](crate::organisation::alerts).
+//!
+//! Most findings are about a past event. Some are about a condition, whose end a [`Watch`] recognises.
 
+mod conditions;
+
+pub use conditions::{Condition, Watch};
+
+use conditions::Watches;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,6 +29,9 @@ const TEXT_BYTES_MAX: usize = 400;
 const EVIDENCE_MAX: usize = 16;
 /// If the last command's time is further ahead of the clock than this, we assume that the clock has been set back.
 const COMMAND_AHEAD_MS_MAX: u64 = 60_000;
+/// The names of the evidence that says where something was found, such as at which of a topic's two sinks. The
+/// organisation's ledger folds repeats by it, so a change of this list needs new rules.
+const PLACE_NAMES: [&str; 5] = ["path", "topic name", "destination", "group", "measure"];
 
 macro_rules! checks {
     ($($variant:ident, $kind:literal, $summary:literal;)*) => {
@@ -149,7 +159,22 @@ impl Finding {
         self
     }
 
-    /// Returns the key by which repeats are recognised: findings with equal keys are repeats of each other.
+    /// Returns the value of the evidence with this name.
+    pub fn value_of(&self, name: &str) -> Option<&str> {
+        self.evidence.iter().find(|(other, _)| other == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Whether the evidence with this name is `value`, as far as [`truncate`](Self::truncate) keeps it.
+    pub fn has(&self, name: &str, value: &str) -> bool {
+        self.value_of(name).is_some_and(|found| found == value || found == truncated(value))
+    }
+
+    /// Returns the evidence that says where this was found. From rules 0.5 on, a repeat must have the same.
+    pub(crate) fn place(&self) -> Place {
+        PLACE_NAMES.map(|name| self.value_of(name).map(str::to_owned))
+    }
+
+    /// Returns the key by which repeats are recognised, apart from their [place](Self::place).
     pub(crate) fn key(&self) -> Key {
         let feature = self.unusual.as_ref().map(|unusual| unusual.feature.clone());
         (self.subject.clone(), self.kind.clone(), self.topic, feature)
@@ -159,13 +184,17 @@ impl Finding {
     pub fn truncate(&mut self) {
         self.evidence.truncate(EVIDENCE_MAX);
         for text in self.evidence.iter_mut().map(|(_, value)| value).chain([&mut self.summary]) {
-            let end = (0..=TEXT_BYTES_MAX.min(text.len())).rfind(|end| text.is_char_boundary(*end));
-            text.truncate(end.unwrap_or_default());
+            text.truncate(truncated(text).len());
         }
     }
 }
 
+fn truncated(text: &str) -> &str {
+    &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
+}
+
 pub(crate) type Key = (Subject, String, Option<TopicId>, Option<String>);
+pub(crate) type Place = [Option<String>; PLACE_NAMES.len()];
 
 /// The party that a finding is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -211,8 +240,9 @@ pub struct Findings(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    /// The latest finding of each key, and how many there were.
-    pending: Mutex<BTreeMap<Key, (Finding, u64)>>,
+    /// The latest finding of each key and place, and how many there were.
+    pending: Mutex<BTreeMap<(Key, Place), (Finding, u64)>>,
+    watches: Watches,
     last_command_ms: Mutex<u64>,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
@@ -222,9 +252,9 @@ impl Findings {
     /// metric.
     pub fn raise(&self, mut finding: Finding) {
         finding.truncate();
-        let key = finding.key();
+        let key = (finding.key(), finding.place());
         let mut pending = self.0.pending.lock();
-        let same_subject = pending.keys().filter(|other| other.0 == key.0);
+        let same_subject = pending.values().filter(|(other, _)| other.subject == finding.subject);
         if !pending.contains_key(&key)
             && (pending.len() >= PENDING_MAX || same_subject.count() >= PENDING_PER_SUBJECT_MAX)
         {
@@ -279,6 +309,13 @@ mod tests {
     }
 
     #[test]
+    fn findings_about_two_places_wait_side_by_side() {
+        let findings = Findings::default();
+        ["/in", "/copy", "/in"].into_iter().for_each(|path| findings.raise(denied(1, 1).with("path", path)));
+        assert_eq!(findings.take(), [(denied(1, 1).with("path", "/copy"), 1), (denied(1, 1).with("path", "/in"), 2)]);
+    }
+
+    #[test]
     fn a_flood_about_one_subject_leaves_room_for_others() {
         let findings = Findings::default();
         (1..=u8::MAX).for_each(|topic| findings.raise(denied(1, topic)));
@@ -291,7 +328,9 @@ mod tests {
     fn long_evidence_is_cut_between_characters() {
         let findings = Findings::default();
         findings.raise(denied(1, 1).with("reason", "€".repeat(1000)));
-        assert_eq!(findings.take()[0].0.evidence[1].1, "€".repeat(TEXT_BYTES_MAX / 3));
+        let (finding, _) = &findings.take()[0];
+        assert_eq!(finding.evidence[1].1, "€".repeat(TEXT_BYTES_MAX / 3));
+        assert!(finding.has("reason", &"€".repeat(1000)) && !finding.has("reason", "€"));
     }
 
     #[test]
@@ -299,7 +338,7 @@ mod tests {
         let manual =
             std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/alerts.md")).unwrap();
         for check in Check::ALL {
-            assert!(manual.contains(&format!("| `{}` |", check.kind())), "{check:?}");
+            assert!(manual.contains(&format!("\n| `{}`", check.kind())), "{check:?}");
         }
     }
 }

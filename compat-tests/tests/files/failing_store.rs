@@ -38,6 +38,7 @@ fn a_reader_that_cannot_store_a_file_serves_it_raises_an_alert_and_signs_only_on
 
     set_read_only(&database, "off");
     eventually("globex has signed for the file", LIMIT, || receipt().contains("checked ").then_some(()));
+    alerts::expect_end(&globex.http(), "not-stored");
     globex.kill();
     globex.start();
     globex.says("file get acme.invoices second --own-copy -o own");

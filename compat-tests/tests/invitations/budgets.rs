@@ -98,6 +98,8 @@ fn partitions_beyond_the_budget_run_only_once_a_client_uses_them() {
     produce_texts(&globex.kafka(), "narrow", &["later"]);
     assert_eq!(texts(&read_all(&acme.kafka(), "globex.narrow", &[0], 2)), ["narrow", "later"]);
     runs(&second, 7);
+    acme.says("partner limit globex --partitions 100");
+    alerts::expect_end(&acme.http(), "over-budget");
 }
 
 #[test]

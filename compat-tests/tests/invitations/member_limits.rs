@@ -4,8 +4,8 @@ use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{
     create_topic, delete_topic, produce_texts, read_all, texts, topics, try_produce,
 };
-use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::{alerts, turn};
 
 fn prints(machine: &Machine, command: &str, text: &str) -> String {
     eventually(&format!("`{command}` prints {text}"), LIMIT, || {
@@ -54,6 +54,9 @@ fn a_member_stops_at_its_limits_keeps_its_private_topics_and_goes_on_when_the_co
     assert_eq!(texts(&read_all(&acme.kafka(), "invoices", &[0], 2)), ["one book", "two books"]);
     eventually("the topic that has waited is shared", LIMIT, || topics(&acme.kafka()).remove("notes"));
     assert_eq!(texts(&read_all(&acme.kafka(), "notes", &[0], 2)), ["one", "two"]);
+    ["member-near-limit", "member-over-limit"].iter().for_each(|kind| alerts::expect_end(&acme.http(), kind));
+    acme.says("network limit globex partitions 9000");
+    alerts::expect_end(&globex.http(), "member-over-limit");
 }
 
 #[test]

@@ -113,6 +113,9 @@ fn a_prefix_stays_ours(acme: &Machine) {
     acme.says("partner accept sales");
     produce_texts(&acme.kafka(), "sales.west", &["sent"]);
     assert_eq!(read(&sales, "west", 2), ["theirs", "sent"]);
+    assert!(acme.says("status").contains("1 name-hidden"), "our own sales.south still hides theirs");
+    delete_topic(&acme.kafka(), "sales.south").expect("our own topic");
+    alerts::expect_end(&acme.http(), "name-hidden");
 }
 
 #[test]

@@ -112,6 +112,7 @@ fn time_stamps_are_checked_on_arrival_and_the_readme_verifies_them_after_ten_yea
         fs::write(acme.path("node/authority.pem"), chain.concat()).unwrap();
         acme.hang_up();
         eventually("the last time stamp", LIMIT, || is_stamped(days[2]));
+        ["time-stamp-delayed", "reload-refused"].iter().for_each(|kind| alerts::expect_end(&acme.http(), kind));
     });
     assert!(authority.last_pause() >= Duration::from_secs(15));
 

@@ -14,9 +14,10 @@ use metrics::counter;
 use std::fmt::Display;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
-use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::findings::{Check, Finding, Findings, Subject, Watch};
 use waybill_ledger::partition::BatchEntry;
 use waybill_types::Salt;
 use waybill_types::conditions::Sealing;
@@ -27,6 +28,27 @@ pub const STORE_EVERY: Duration = Duration::from_millis(200);
 const SMALL_BATCH_BYTES: u32 = 16 << 10;
 /// The time after which a write that has not finished raises an alert. The write is not cancelled.
 const STORE_HANGS_AFTER: Duration = Duration::from_secs(15);
+
+/// Ends the alert `not-stored` once the store has taken a partner's batch again.
+#[derive(Debug)]
+pub(super) struct StoreOutcomes {
+    /// Whether the last write has succeeded. It is false before the first one.
+    has_succeeded: Arc<AtomicBool>,
+    _watch: Watch,
+}
+
+impl StoreOutcomes {
+    pub fn watch(findings: &Findings) -> Self {
+        let has_succeeded = Arc::new(AtomicBool::new(false));
+        let watched = has_succeeded.clone();
+        let _watch = findings.watch(&[Check::NotStored], move |_| watched.load(Ordering::Relaxed));
+        StoreOutcomes { has_succeeded, _watch }
+    }
+
+    fn note(&self, has_succeeded: bool) {
+        self.has_succeeded.store(has_succeeded, Ordering::Relaxed);
+    }
+}
 
 impl Delivery {
     /// Gives a pulled payload to its waiters, and starts to store it if its sender's budget allows.
@@ -74,7 +96,10 @@ impl Delivery {
         };
         drop(flight);
         match stored {
-            Ok(Some(possession)) => self.acknowledge(&batch, &pulled.payload, possession).await,
+            Ok(Some(possession)) => {
+                self.store_outcomes.note(true);
+                self.acknowledge(&batch, &pulled.payload, possession).await;
+            }
             Ok(None) => self.storage.refund(&batch),
             Err(error) => {
                 self.storage.refund(&batch);
@@ -106,6 +131,7 @@ impl Delivery {
     /// alerts are merged while log lines are not. The batch is pulled again later, unless its topic is lazy.
     pub(super) fn report_unstored(&self, batch: &BatchRef, reason: impl Display) {
         tracing::debug!(%reason, ledger = %batch.ledger, offset = batch.first, "failed to store a payload in the inbox");
+        self.store_outcomes.note(false);
         let finding = Finding::failed(Check::NotStored, Subject::Node(self.node)).on(batch.ledger);
         self.ledgers.findings().raise(finding.with("offset", batch.first).with("reason", reason));
     }

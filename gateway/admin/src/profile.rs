@@ -239,7 +239,7 @@ impl Relation<'_> {
             kind: alert.finding.kind,
         };
         let all = self.broker.alerts.list().into_iter();
-        all.filter(|alert| alert.expected.is_none() && is_about(alert) && sees_alert(alert)).map(noted).collect()
+        all.filter(|alert| alert.is_open() && is_about(alert) && sees_alert(alert)).map(noted).collect()
     }
 
     /// Returns the months that may have a statement. Statements also cover topics whose grants have ended, so the

@@ -4,6 +4,7 @@
 
 use crate::partners::{Unanswered, unanswered};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use waybill_broker::broker::Broker;
 use waybill_broker::settings::Weakness;
 use waybill_node::backup::{Reopening, describe_grant};
@@ -78,6 +79,13 @@ pub struct Status {
     /// The last run of `waybill backup`, whether or not it has written a backup.
     #[serde(default)]
     pub last_backup_run: Option<BackupRun>,
+    /// How many alerts that the caller may see are neither over nor marked as expected. `None` from a release before
+    /// 0.5.
+    #[serde(default)]
+    pub open_alerts: Option<usize>,
+    /// How many of those are of each kind.
+    #[serde(default)]
+    pub open_alerts_by_kind: BTreeMap<String, usize>,
     /// What is unsafe about its configuration.
     #[serde(default, rename = "unsafe")]
     pub weaknesses: Vec<Weakness>,
@@ -213,7 +221,7 @@ pub struct Problem {
 }
 
 impl Status {
-    /// Builds the status from memory alone. `weaknesses` is left empty, for the caller to fill in.
+    /// Builds the status from memory alone. The weaknesses and the alerts are left empty, for the caller to fill in.
     pub(crate) fn of(broker: &Broker) -> Self {
         let ledgers = &broker.ledgers;
         let health = broker.health.check();
@@ -287,6 +295,8 @@ impl Status {
                 result: run.outcome.to_string(),
                 reason: plain(&run.reason),
             }),
+            open_alerts: None,
+            open_alerts_by_kind: BTreeMap::new(),
             weaknesses: Vec::new(),
             problems: health.problems().filter(|problem| problem.kind != Kind::PeersAway).map(problem).collect(),
         }

@@ -138,9 +138,16 @@ impl Detector {
 
     /// The regular feeds that have stopped, or fallen far below their usual level, by the end of the last hour.
     pub fn shortfalls(&self) -> impl Iterator<Item = (&Series, Shortfall)> {
-        let is_feed = |series: &Series| matches!(series.signal, Signal::SentBytes | Signal::WrittenBytes);
-        let feeds = self.watches.iter().filter(move |(series, _)| is_feed(series));
-        feeds.filter_map(|(series, watch)| Some((series, shortfall::find(&watch.history)?)))
+        self.feeds().filter_map(|(series, watch)| Some((series, shortfall::find(&watch.history)?)))
+    }
+
+    /// What each feed has delivered in the last hour that is complete, if that is known.
+    pub fn last_hours(&self) -> impl Iterator<Item = (&Series, f64)> {
+        self.feeds().filter_map(|(series, watch)| Some((series, watch.history.newest_first().next()??)))
+    }
+
+    fn feeds(&self) -> impl Iterator<Item = (&Series, &Watch)> {
+        self.watches.iter().filter(|(series, _)| matches!(series.signal, Signal::SentBytes | Signal::WrittenBytes))
     }
 
     /// Marks what was reported about a series between these times as expected. Returns false if that changes nothing.

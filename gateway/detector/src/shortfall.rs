@@ -32,6 +32,14 @@ pub struct Shortfall {
     pub typical: f64,
 }
 
+impl Shortfall {
+    /// Whether a later hour with this amount shows that the feed is back. That no shortfall is found any more does not
+    /// show it, because none is sought in quiet times, or after a whole day that was low.
+    pub fn is_ended_by(&self, hour: f64) -> bool {
+        hour > 0.0 && hour * self.hours as f64 >= SHARE_MAX * self.typical
+    }
+}
+
 #[derive(Clone, Copy)]
 struct Window {
     hours: usize,

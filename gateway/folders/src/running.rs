@@ -1,25 +1,43 @@
 //! Starts and stops the sources, the sinks and the receipt archive, to match the configuration.
 
 use crate::originals::{Origin, Sources};
+use crate::session::is_about;
 use crate::settings::{ReceiptArchiveSettings, Settings, SinkSettings};
 use crate::{receipts, sink, source};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use waybill_broker::broker::Broker;
+use waybill_ledger::findings::{Check, Finding};
 use waybill_node::{kept_files, unarchived};
 use waybill_tasks::{Tasks, tick};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The checks whose conditions a change of the configuration can end.
+const ENDED_BY_SETTINGS: [Check; 8] = [
+    Check::ReloadRefused,
+    Check::SinkPaused,
+    Check::ReceiptArchivePaused,
+    Check::TimeStampDelayed,
+    Check::SourcePaused,
+    Check::SourceSkipped,
+    Check::SourceDeclined,
+    Check::FileOpen,
+];
 
 /// A node's sources and sinks.
 #[derive(Clone)]
-pub struct Folders(watch::Sender<Settings>);
+pub struct Folders {
+    settings: watch::Sender<Settings>,
+    /// Whether the configuration had a mistake when it was last read.
+    is_reload_refused: Arc<AtomicBool>,
+}
 
 impl Folders {
     /// Starts the configured sources, sinks and receipt archive. Sources need a connector in this process.
     pub fn start(broker: &Arc<Broker>, settings: &Settings, tasks: &Tasks) -> Self {
-        let folders = Folders(watch::Sender::new(settings.clone()));
+        let folders = Folders { settings: watch::Sender::new(settings.clone()), is_reload_refused: Arc::default() };
         let running = FolderTasks {
             broker: broker.clone(),
             tasks: tasks.clone(),
@@ -35,7 +53,30 @@ impl Folders {
     /// Applies new settings. Stops whatever has changed or been removed, and starts what is new. Everything else keeps
     /// running.
     pub fn reload(&self, settings: Settings) {
-        self.0.send_replace(settings);
+        self.is_reload_refused.store(false, Ordering::Relaxed);
+        self.settings.send_replace(settings);
+    }
+
+    /// Notes that the configuration has a mistake, so that the alert about it lasts until the next reload or start.
+    pub fn note_refused_reload(&self) {
+        self.is_reload_refused.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the configuration has ended an alert's condition: it is correct again, or no longer has the source, the
+    /// sink or the archive that the alert is about.
+    fn has_ended(&self, finding: &Finding) -> bool {
+        let Settings { sources, sinks, receipt_archive } = &*self.settings.borrow();
+        let is = |check: Check| finding.kind == check.kind();
+        if is(Check::ReloadRefused) {
+            !self.is_reload_refused.load(Ordering::Relaxed)
+        } else if is(Check::SinkPaused) {
+            !sinks.iter().any(|sink| is_about(finding, &sink.topic, &sink.medium.to_string()))
+        } else if is(Check::ReceiptArchivePaused) || is(Check::TimeStampDelayed) {
+            let archive = receipt_archive.as_ref().filter(|it| is_about(finding, "", &it.medium.to_string()));
+            archive.is_none_or(|archive| is(Check::TimeStampDelayed) && archive.time_stamps.is_none())
+        } else {
+            !sources.iter().any(|source| is_about(finding, &source.topic, &source.medium.to_string()))
+        }
     }
 }
 
@@ -50,7 +91,9 @@ struct FolderTasks {
 
 impl FolderTasks {
     async fn run(mut self, folders: Folders) {
-        let mut changes = folders.0.subscribe();
+        let mut changes = folders.settings.subscribe();
+        let findings = self.broker.ledgers.consensus.findings();
+        let _watch = findings.watch(&ENDED_BY_SETTINGS, move |finding| folders.has_ended(finding));
         loop {
             let settings = changes.borrow_and_update().clone();
             self.apply_sources(&settings).await;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use waybill_broker::broker::Broker;
 use waybill_broker::files::{Event, FileError, FileTopic, Stage};
-use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::findings::{Check, Finding, Subject, Watch};
 use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
 use waybill_observe::alerts;
 use waybill_storage::mount_table::is_on_share;
@@ -69,6 +69,8 @@ pub(crate) struct Status {
     gauge: Gauge,
     /// While it is paused: when the next alert is due.
     alert_at: Mutex<Option<Instant>>,
+    /// Ends the alert about a pause. There is none while it is paused, or before it has first worked.
+    working: Mutex<Option<Watch>>,
     /// The topic of the last session, and the directory of its state.
     opened: Mutex<Option<(LedgerId, PathBuf)>>,
 }
@@ -84,7 +86,16 @@ impl Status {
         };
         let gauge = gauge!("waybill_folder_paused", "kind" => kind, "topic" => topic.clone(), "path" => path.clone());
         gauge.set(1.0);
-        Arc::new(Status { broker, paused, topic, path, gauge, alert_at: Mutex::default(), opened: Mutex::default() })
+        Arc::new(Status {
+            broker,
+            paused,
+            topic,
+            path,
+            gauge,
+            alert_at: Mutex::default(),
+            working: Mutex::default(),
+            opened: Mutex::default(),
+        })
     }
 
     /// Begins a session with a topic, and opens its state. `name` distinguishes that state from others of the same
@@ -167,9 +178,18 @@ impl Status {
 
     pub fn resume(&self) {
         self.gauge.set(0.0);
+        self.working.lock().get_or_insert_with(|| self.watch(self.paused, |_| true));
         if self.alert_at.lock().take().is_some() {
             tracing::info!(topic = self.topic, path = self.path, "files go on");
         }
+    }
+
+    /// Ends the alerts of this check about this source, sink or archive, whenever `has_ended` says so.
+    pub fn watch(&self, check: Check, has_ended: impl Fn(&Finding) -> bool + Send + Sync + 'static) -> Watch {
+        let topic = self.topic.clone();
+        let path = self.path.clone();
+        let findings = self.broker.ledgers.consensus.findings();
+        findings.watch(&[check], move |finding| is_about(finding, &topic, &path) && has_ended(finding))
     }
 
     /// Raises an alert. `file` is a labelled number, such as an offset or a size, by which operators can find the file.
@@ -188,6 +208,8 @@ impl Status {
         let mut finding = Finding::failed(check, Subject::Node(self.broker.ledgers.node));
         finding.topic = self.opened.lock().as_ref().map(|(ledger, _)| ledger.topic);
         let finding = file.into_iter().fold(finding, |finding, (name, number)| finding.with(name, number));
+        // Sinks of several topics may share a folder, and a topic's id is unknown until a session has opened it.
+        let finding = if self.topic.is_empty() { finding } else { finding.with("topic name", &self.topic) };
         finding.with("path", &self.path).with("reason", reason)
     }
 
@@ -204,6 +226,7 @@ impl Status {
     /// Begins a pause unless there is one, and returns when its next alert is due.
     fn wait(&self, reason: &dyn Display, patience: Duration) -> MappedMutexGuard<'_, Instant> {
         self.gauge.set(1.0);
+        *self.working.lock() = None;
         MutexGuard::map(self.alert_at.lock(), |alert_at| {
             alert_at.get_or_insert_with(|| {
                 tracing::info!(topic = self.topic, path = self.path, %reason, "files wait");
@@ -218,6 +241,12 @@ impl Drop for Status {
     fn drop(&mut self) {
         self.gauge.set(0.0);
     }
+}
+
+/// Whether a finding is about the source, sink or archive with this topic and path. The findings of release 0.4 have
+/// only the path.
+pub(crate) fn is_about(finding: &Finding, topic: &str, path: &str) -> bool {
+    finding.has("path", path) && (finding.value_of("topic name").is_none() || finding.has("topic name", topic))
 }
 
 /// Opens the state in a directory. It first waits for the last session to close it, since one of that session's threads

@@ -109,6 +109,11 @@ pub async fn run(ledgers: Ledgers) {
     while ledgers.organisation_loaded().await.is_err() {
         waybill_tasks::tick(PAUSE).await;
     }
+    let watched = node.clone();
+    let _watch = node.findings().watch(&[Check::OverBudget], move |finding| {
+        let Subject::Partner(owner) = &finding.subject else { return false };
+        finding.has("limit", "partitions") && !watched.following().excess.contains_key(owner)
+    });
     loop {
         let following = node.following();
         reported.retain(|owner, _| following.excess.contains_key(owner));

@@ -1,7 +1,7 @@
 //! `waybill status` shows which nodes are connected, what is waiting for whom, and what the operator should do.
 
 use super::client::{Preferred, Target, ask};
-use super::output::word;
+use super::output::{complain, word};
 use super::{CliError, NodeArguments, Output, runtime};
 use serde_json::json;
 use waybill_admin::operations::health::ShowStatus;
@@ -52,7 +52,15 @@ pub(super) fn run(Arguments { node }: &Arguments, out: &Output) -> Result<(), Cl
 
 /// Makes sure that the directory's own node has answered, or says why it has not.
 fn of_dir(dir: &NodeDir, address: &str, asked: Result<Status, CliError>) -> Result<Status, CliError> {
-    let config = dir.load()?;
+    // A node keeps running when its configuration gets a mistake, and then counts the alert about that.
+    let config = match dir.load() {
+        Ok(config) => config,
+        Err(mistakes) if asked.is_ok() => {
+            complain(&format!("warning: the node would not start again: {mistakes}"));
+            return asked;
+        }
+        Err(mistakes) => return Err(mistakes.into()),
+    };
     let Ok((org, id)) = NodeKeys::owner(&config.process.keys) else { return asked };
     // Another user may ask a running node without being able to read its files.
     if let Some(Some(reason)) = Superseded::noted_in(&config.process.data_dir).or_log("only the node's answer counts") {
@@ -126,6 +134,7 @@ impl Report {
             report.section("Links", links(&status.links, flags));
         }
         report.section("Problems", shortened(status.problems.iter().map(|problem| problem.text.clone()).collect()));
+        report.section("Alerts", alerts(status, flags));
         report.section("Safety", safety(status, flags));
         report.section("Unsafe for production", super::secure::describe(&status.weaknesses));
         let (ours, others): (Vec<_>, Vec<_>) = status.approvals.iter().partition(|approval| approval.needs_us);
@@ -161,6 +170,18 @@ impl Report {
         }
         entries.iter().flat_map(|entry| entry.lines()).for_each(|line| self.0 += &format!("  {line}\n"));
     }
+}
+
+fn alerts(status: &Status, flags: &str) -> Vec<String> {
+    let kinds = status.open_alerts_by_kind.iter().map(|(kind, open)| format!("{open} {kind}"));
+    vec![match status.open_alerts {
+        Some(0) => "none is open".to_owned(),
+        Some(open) => {
+            let kinds = some_of(&Vec::from_iter(kinds));
+            format!("{}: {kinds}\n  more: waybill alerts{flags}", count(open, "open alert"))
+        }
+        None => format!("this node's release does not count them\n  more: waybill alerts{flags}"),
+    }]
 }
 
 fn safety(status: &Status, flags: &str) -> Vec<String> {
@@ -310,16 +331,19 @@ mod tests {
             ready: true,
             links: members.chain([link("notary".into(), 3, true, false)]).collect(),
             invitations: (0..100).map(invited).collect(),
+            open_alerts: Some(3),
+            open_alerts_by_kind: [("feed-silent".into(), 2), ("sink-paused".into(), 1)].into(),
             ..Status::default()
         };
         let Report(text) = Report::of(&status, &Target::port("127.0.0.1:9096".into(), None), "", false);
-        assert!(text.lines().count() < 22 && !text.contains("Problems"), "{text}");
+        assert!(text.lines().count() < 26 && !text.contains("Problems"), "{text}");
         for expected in [
             "notary  node 3       core    NOT CONNECTED: the port is closed",
             "20 of 100 nodes of members are connected; away: supplier-0, ",
             "supplier-15, and 72 more",
             "Invitations\n  supplier-3: open until",
             "and 93 more",
+            "Alerts\n  3 open alerts: 2 feed-silent, 1 sink-paused\n    more: waybill alerts\n",
         ] {
             assert!(text.contains(expected), "{expected}:\n{text}");
         }

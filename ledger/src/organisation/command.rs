@@ -66,7 +66,7 @@ pub enum Command {
     Configure(Configure),
     /// Changes the event log.
     Events(EventCommand),
-    /// Raises alerts, or marks one as expected.
+    /// Raises alerts, or marks them as expected or as over.
     Alerts(AlertCommand),
     /// Changes which gateways lead partitions.
     Leaders(Vec<LeaderChange>),

@@ -54,6 +54,7 @@ const WITH_OWN_ERASURES: u8 = 16;
 const WITH_RECEIPT_ARCHIVES: u8 = 17;
 const WITH_SHARES: u8 = 18;
 const WITH_DECISIONS: u8 = 19;
+const WITH_ALERT_COURSES: u8 = 20;
 
 /// Limits on an organisation's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,7 +162,9 @@ impl State {
     }
 
     fn snapshot_version(&self) -> u8 {
-        if !self.home.decisions.is_empty() {
+        if self.alerts.has_courses() {
+            WITH_ALERT_COURSES
+        } else if !self.home.decisions.is_empty() {
             WITH_DECISIONS
         } else if self.groups.values().any(|group| group.shares.version > 0) {
             WITH_SHARES
@@ -539,12 +542,15 @@ impl Codec for State {
         if version >= WITH_DECISIONS {
             self.home.decisions.encode(out);
         }
+        if version >= WITH_ALERT_COURSES {
+            self.alerts.encode_courses(out);
+        }
     }
 
     /// Snapshots do not include the limits. The node that installs one keeps its own.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (magic, version) = <([u8; 7], u8)>::decode(input)?;
-        if magic != MAGIC || !(1..=WITH_DECISIONS).contains(&version) {
+        if magic != MAGIC || !(1..=WITH_ALERT_COURSES).contains(&version) {
             return Err(DecodeError::Invalid("not a snapshot of an organisation ledger, or an unsupported version"));
         }
         let mut state = State::new(u16::decode(input)?, Limits::default());
@@ -617,6 +623,9 @@ impl Codec for State {
         }
         if version >= WITH_DECISIONS {
             Arc::make_mut(&mut state.home).decisions = Codec::decode(input)?;
+        }
+        if version >= WITH_ALERT_COURSES {
+            state.alerts.decode_courses(input)?;
         }
         Ok(state)
     }

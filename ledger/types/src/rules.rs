@@ -28,7 +28,7 @@
 //! - **0.5** adds: rewrites are copied before they are sequenced; a node that is asked for its deferred evidence
 //!   reports when that evidence is not sequenced in time; a reader's choices change one at a time; a node gives its
 //!   organisation's other nodes the blocks of deleted topics; organisations keep their own decisions, and repeat the
-//!   topics that a takeover has left out; a former reader shows its branch to a successor.
+//!   topics that a takeover has left out; a former reader shows its branch to a successor; alerts are marked as over.
 //!
 //! # How a ledger switches to newer rules
 //! The ledger's replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of
@@ -378,6 +378,12 @@ impl Rules {
 
     /// An organisation's ledger can change one of a reader's choices about a topic without replacing the others.
     pub fn change_single_choices(self) -> bool {
+        self >= Rules::FIFTH
+    }
+
+    /// An organisation's ledger notes which nodes see an alert's condition, and when that has ended. It also keeps
+    /// findings about different places apart.
+    pub fn end_alerts(self) -> bool {
         self >= Rules::FIFTH
     }
 

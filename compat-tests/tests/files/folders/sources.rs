@@ -108,6 +108,7 @@ fn originals_go_only_after_delivery_and_what_was_erased_is_not_sent_again() {
     story.start(&["globex"]);
     story.has("in/second", "waits");
     story.loses("deleted/second");
+    waybill_compat_tests::alerts::expect_end(&organisations.http("acme"), "source-paused");
     assert_eq!(["files_sent_total", "files_dropped_total withdrawn"].map(|it| story.metric("acme", it)), [1, 0]);
     story.misses_no_payload("acme");
 }

@@ -56,6 +56,11 @@ fn an_open_file_holds_up_only_its_trigger_and_temporary_names_stay() {
     assert_eq!(fs::read_to_string(story.path("in/wages.csv")).unwrap(), "half, and the rest");
     let left = ".snapshot b.csv.filepart notes.txt odd\n.csv old";
     eventually("the delivered originals go", LIMIT, || (story.entries("out") == left).then_some(()));
+    alerts::expect_end(&organisations.http("acme"), "file-open");
+    let alerts = alerts::list(&organisations.http("acme"));
+    assert!(alerts.iter().any(|alert| alert["kind"] == "source-skipped" && alert["over"].is_null()), "{alerts:?}");
+    fs::remove_file(story.path("out/odd\n.csv")).unwrap();
+    alerts::expect_end(&organisations.http("acme"), "source-skipped");
 }
 
 #[test]

@@ -56,6 +56,7 @@ fn a_sender_waits_for_a_reader_that_it_has_named_and_sees_it_decline() {
     initech.says("partner accept globex");
     await_gone(&globex, "out/first");
     assert!(stores(&initech, "MARK out/first"));
+    alerts::expect_end(&globex.http(), "source-declined");
     assert!(globex.says("file send plans note --wait").contains("Received by acme, initech."));
     assert_eq!(events::first(&globex.http(), "plans", "grant_accepted")["topic"], "*");
 

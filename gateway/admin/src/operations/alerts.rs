@@ -3,6 +3,7 @@
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request};
 use crate::reply::{Refused, Reply, text, typed};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use waybill_broker::access::{CLUSTER, Session};
 use waybill_broker::audit::{Change, Explain};
 use waybill_broker::broker::Broker;
@@ -81,6 +82,15 @@ pub fn is_visible(session: &Session, alert: &Alert) -> bool {
 /// detector learns from marks, so a stolen password must not be enough to silence the alerts about its use.
 pub fn is_about(session: &Session, alert: &Alert) -> bool {
     matches!(&alert.finding.subject, Subject::User(name) if name == session.context.principal.user())
+}
+
+/// Counts the open alerts that the session may see, by their kind.
+pub(super) fn count_open(broker: &Broker, session: &Session) -> BTreeMap<String, usize> {
+    let mut counts = BTreeMap::new();
+    for alert in broker.alerts.list().into_iter().filter(|alert| alert.is_open() && is_visible(session, alert)) {
+        *counts.entry(alert.finding.kind).or_default() += 1;
+    }
+    counts
 }
 
 /// Lists the alerts, oldest first, so that the newest is at the bottom of the terminal.

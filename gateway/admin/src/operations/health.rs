@@ -1,5 +1,6 @@
 //! This module serves the probes `/livez` and `/readyz`, and what `waybill status` shows.
 
+use super::alerts;
 use crate::dispatch::{Call, Question, Request};
 use crate::reply::{Refused, Reply, text};
 use crate::status::Status;
@@ -44,7 +45,9 @@ pub(super) async fn ready(call: Call) -> Reply {
 }
 
 pub(super) async fn status(call: Call) -> Result<Status, Refused> {
-    let status = Status::of(&call.broker);
+    let open_alerts_by_kind = alerts::count_open(&call.broker, &call.session);
+    let open_alerts = Some(open_alerts_by_kind.values().sum());
+    let status = Status { open_alerts, open_alerts_by_kind, ..Status::of(&call.broker) };
     // Outsiders do not see the organisation's invitations, pending grants, names, backups or weaknesses.
     Ok(if call.is_insider() {
         let review = call.broker.settings.review.clone();

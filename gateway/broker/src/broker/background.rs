@@ -114,7 +114,7 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     });
     tasks.restarting("disk", broker.dir.clone(), disk::run);
     detector::start(broker.detection.clone(), tasks);
-    alerts::start(broker.naming.clone(), tasks);
+    alerts::start(broker.naming.clone(), broker.health.clone(), tasks);
     tasks.graceful("commits", introduce_and_commit(broker.clone(), secret));
 }
 

@@ -11,13 +11,13 @@ use crate::exchange::publish::{Batch, acknowledge};
 use crate::groups::coordinator::Coordinator;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_connector::Acks;
 use waybill_groups::settings::DeadLetters;
 use waybill_groups::share::{Acquired, ShareGroup};
-use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::findings::{Check, Finding, Subject, Watch};
 use waybill_ledger::organisation::{Configured, DeadLetter, Outstanding};
 use waybill_node::coordination::CoordinatorState;
 use waybill_node::ledgers::Partition;
@@ -64,6 +64,7 @@ pub async fn run(groups: &Coordinator, exchange: &Exchange, naming: &Naming) {
     let logged = LogLimiter::default();
     // For each group whose letters have failed in the last round, when its next alert is due.
     let mut alerts_at = BTreeMap::new();
+    let mut _watch;
     loop {
         let is_active = matches!(*state.borrow_and_update(), CoordinatorState::Active(_));
         let waiting = if is_active { groups.ledger().dead_letters() } else { Vec::new() };
@@ -80,6 +81,8 @@ pub async fn run(groups: &Coordinator, exchange: &Exchange, naming: &Naming) {
             }
         }
         alerts_at = raise_due_alerts(exchange, &results, &alerts_at);
+        let written = results.iter().map(|(group, _)| group).filter(|group| !alerts_at.contains_key(*group));
+        _watch = watch(exchange, written.cloned().collect());
         sleep(LINGER).await;
         tokio::select! {
             () = groups.dead_letters.notified() => {}
@@ -111,6 +114,15 @@ fn raise_due_alerts(
         next.insert(group.clone(), alert_at);
     }
     next
+}
+
+/// Ends the alerts about the groups that have no letters left, or whose letters were `written` in the last round.
+fn watch(exchange: &Exchange, written: BTreeSet<String>) -> Watch {
+    let ledgers = exchange.ledgers.clone();
+    exchange.ledgers.consensus.findings().watch(&[Check::DeadLettersWait], move |finding| {
+        written.iter().any(|group| finding.has("group", group))
+            || !ledgers.organisation().dead_letters().iter().any(|(group, ..)| finding.has("group", group))
+    })
 }
 
 /// Writes the first of a partition's letters, as one batch.

@@ -35,6 +35,21 @@ fn a_feed_that_stops_is_reported_within_hours_and_not_every_day() {
 }
 
 #[test]
+fn a_feed_is_back_when_it_delivers_again_and_not_when_it_is_no_longer_reported() {
+    let mut detector = Detector::new(THRESHOLD, 0);
+    let feed = series("Org:globex", 1, Signal::SentBytes);
+    let mut found = None;
+    let mut is_back = |hour: &u64| {
+        let is_stopped = (CHANGE..CHANGE + 3 * DAY).contains(hour);
+        detector.observe(&feed, Tally::of(if is_stopped { MB / 100 } else { MB })).unwrap();
+        detector.advance((hour + 1) * HOUR_MS);
+        found = detector.shortfalls().next().map(|(_, shortfall)| shortfall).or(found);
+        found.zip(detector.last_hours().next()).is_some_and(|(shortfall, (_, amount))| shortfall.is_ended_by(amount))
+    };
+    assert_eq!((0..CHANGE + WEEK).find(&mut is_back), Some(CHANGE + 3 * DAY));
+}
+
+#[test]
 fn a_feed_that_falls_to_a_tenth_is_reported_and_one_that_halves_is_not() {
     let shrunk = |divisor: u64| reported(CHANGE + DAY, |hour| office(hour) / if hour < CHANGE { 1 } else { divisor });
     assert!(!shrunk(10).is_empty());

@@ -47,17 +47,20 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 pub(super) async fn run(archive: &Archive) {
     let Some(settings) = &archive.settings.time_stamps else { return std::future::pending().await };
     let mut stamper = Stamper { archive, settings, next_request_at: Instant::now() };
-    let mut alerted_at = None::<Instant>;
+    let mut _stamped = None;
     loop {
         archive.day_closed.notified().await;
+        let mut alerted_at = None::<Instant>;
         let mut pauses = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         while let Err(error) = stamper.stamp_closed_days().await {
+            _stamped = None;
             if alerted_at.is_none_or(|at| at.elapsed() >= ALERT_EVERY) {
                 archive.status.alert(Check::TimeStampDelayed, &error, None);
                 alerted_at = Some(Instant::now());
             }
             sleep(pauses.pause()).await;
         }
+        _stamped = Some(archive.status.watch(Check::TimeStampDelayed, |_| true));
     }
 }
 

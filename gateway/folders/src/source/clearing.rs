@@ -55,6 +55,11 @@ impl Asides {
         self.added.notify_one();
     }
 
+    /// Whether an attempt at one of the originals has failed.
+    pub fn has_failed(&self) -> bool {
+        self.watched.lock().values().any(|watched| watched.alert_at.is_some())
+    }
+
     /// Postpones the next attempt at an original. Returns true if an alert is due.
     fn postpone(&self, aside: &Aside) -> bool {
         let mut all = self.watched.lock();

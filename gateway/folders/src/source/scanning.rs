@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use waybill_broker::files::{Event, Stage};
-use waybill_ledger::findings::Check;
+use waybill_ledger::findings::{Check, Finding, Watch};
 use waybill_ledger::manifest;
 use waybill_tasks::tick;
 use waybill_types::codec_struct;
@@ -71,6 +71,7 @@ impl Source {
         let settings = &self.origin.settings;
         let status = &self.session.status;
         let mut alert_at = Instant::now();
+        let mut watches = None;
         loop {
             self.session.reader()?;
             let began = Instant::now();
@@ -81,6 +82,7 @@ impl Source {
                     let took = began.elapsed();
                     status.resume();
                     self.raise_alerts(&mut alert_at);
+                    watches.get_or_insert_with(|| self.watch_files());
                     self.abort_unclaimed().await;
                     (took, settled_at)
                 }
@@ -142,13 +144,35 @@ impl Source {
     fn raise_alerts(&self, skipped_at: &mut Instant) {
         let status = &self.session.status;
         let now = Instant::now();
-        if let Some(complaint) = self.left_out.lock().complaint.as_ref().filter(|_| now >= *skipped_at) {
-            status.alert(Check::SourceSkipped, complaint, None);
-            *skipped_at = now + ALERT_EVERY;
+        match &self.left_out.lock().complaint {
+            Some(complaint) if now >= *skipped_at => {
+                status.alert(Check::SourceSkipped, complaint, None);
+                *skipped_at = now + ALERT_EVERY;
+            }
+            Some(_) => {}
+            None => *skipped_at = now,
         }
         for size in self.unsent.lock().poll_unfinished(now, self.origin.settings.open_alert_after) {
             status.alert(Check::FileOpen, &"`waybill file log` shows which", Some(("size", size)));
         }
+    }
+
+    /// Ends the alerts about open and skipped files once the source has none left. It needs a first scan for that.
+    fn watch_files(self: &Arc<Self>) -> [Watch; 2] {
+        let source = self.clone();
+        let are_finished =
+            move |_: &Finding| !source.unsent.lock().may_have_unfinished() && !source.asides.has_failed();
+        let source = self.clone();
+        let are_handled = move |finding: &Finding| {
+            // A version that was overwritten is gone, whatever becomes of the other files.
+            !finding.has("reason", OVERWRITTEN)
+                && source.left_out.lock().complaint.is_none()
+                && !source.unsent.lock().may_have_failing()
+                && !source.tracker.lock().has_postponed()
+                && !source.asides.has_failed()
+        };
+        let status = &self.session.status;
+        [status.watch(Check::FileOpen, are_finished), status.watch(Check::SourceSkipped, are_handled)]
     }
 
     /// Fails if the root looks like the mount point of a disk that is not there. Its files would otherwise count as

@@ -94,16 +94,18 @@ impl Source {
         Ok(None)
     }
 
-    /// Raises an alert when a reader declines the topic, and at each start while that lasts.
+    /// Raises an alert when a reader declines the topic, and at each start while that lasts. Ends it when none does.
     pub(super) async fn run_declines(&self) -> Result<Infallible, Failure> {
         let mut changes = self.session.status.broker.ledgers.consensus.system_changed();
         let mut known = Vec::new();
+        let mut _accepted;
         loop {
             let decliners = self.session.topic.decliners()?;
             if decliners.iter().any(|org| !known.contains(org)) {
                 let names = Vec::from_iter(decliners.iter().map(OrgId::as_str)).join(", ");
                 self.session.status.alert(Check::SourceDeclined, &format!("declined by {names}"), None);
             }
+            _accepted = decliners.is_empty().then(|| self.session.status.watch(Check::SourceDeclined, |_| true));
             known = decliners;
             if changes.changed().await.is_err() {
                 return std::future::pending().await;

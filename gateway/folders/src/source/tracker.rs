@@ -86,6 +86,11 @@ impl Tracker {
         !self.sent.is_empty()
     }
 
+    /// Whether a task waits to be repeated.
+    pub fn has_postponed(&self) -> bool {
+        !self.postponed.is_empty()
+    }
+
     pub fn is_trigger(&self, key: &Key) -> bool {
         self.triggers.contains_key(key)
     }

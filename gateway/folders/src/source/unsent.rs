@@ -74,6 +74,11 @@ struct Entry {
     /// Since when it has been open or changing, or when that was last reported.
     unfinished_since: Instant,
     has_changed: bool,
+    /// Whether an alert may be about its being open or changing. An earlier session may have raised one about any file
+    /// of the first scan.
+    may_be_unfinished: bool,
+    /// Whether an alert may be about a failed attempt at it, in the same sense.
+    may_be_failing: bool,
     last_scan: u64,
     obstacle: Option<Obstacle>,
     pause: Option<Duration>,
@@ -118,6 +123,8 @@ impl Unsent {
                     began_ns,
                     unfinished_since: now,
                     has_changed: false,
+                    may_be_unfinished: last_scan <= 1,
+                    may_be_failing: last_scan <= 1,
                     last_scan,
                     obstacle: None,
                     pause: None,
@@ -202,9 +209,20 @@ impl Unsent {
         };
         let report = |entry: &mut Entry| {
             entry.unfinished_since = now;
+            entry.may_be_unfinished = true;
             entry.seen.stamp.size
         };
         self.entries.values_mut().filter(is_due).map(report).collect()
+    }
+
+    /// Whether a file that was reported as open or changing may still be unsent.
+    pub fn may_have_unfinished(&self) -> bool {
+        self.entries.values().any(|entry| entry.may_be_unfinished)
+    }
+
+    /// Whether a file whose attempt has failed may still be unsent.
+    pub fn may_have_failing(&self) -> bool {
+        self.entries.values().any(|entry| entry.may_be_failing)
     }
 
     /// Records the outcome of the attempt at a place. Returns true if a trigger may have been waiting for this file.
@@ -219,6 +237,8 @@ impl Unsent {
         entry.pause = (!matches!(obstacle, Obstacle::Open | Obstacle::AwaitsData)).then(|| next_pause(entry.pause));
         entry.step = Step::Paused(now + entry.pause.unwrap_or_default());
         self.has_waiting_triggers |= obstacle == Obstacle::AwaitsData;
+        entry.may_be_failing = matches!(obstacle, Obstacle::Failed(_));
+        entry.may_be_unfinished &= !entry.may_be_failing;
         entry.obstacle = Some(obstacle);
         false
     }

@@ -191,13 +191,16 @@ impl Results {
 
     /// Looks for runs that have ended without a report, and for a backup that is too old, until the node stops.
     pub async fn run(self: Arc<Self>) {
+        let results = self.clone();
+        let _failures = self.node.findings().watch(&[Check::BackupFailed], move |it| results.is_made_up_for(it));
+        let results = self.clone();
+        let _age = self.node.findings().watch(&[Check::BackupOverdue], move |_| results.overdue().is_none());
         let mut was_overdue = false;
         loop {
             if let Err(error) = self.note_unreported().await {
                 tracing::warn!(%error, "a failed backup cannot be noted");
             }
-            let now_ms = self.node.clock().now_ms();
-            let overdue = self.last_backup.get().filter(|last| now_ms.saturating_sub(last.time_ms) > BACKUP_AGE_MS_MAX);
+            let overdue = self.overdue();
             if let Some(last) = overdue.as_ref().filter(|_| !was_overdue) {
                 let finding = self.finding(Check::BackupOverdue, &last.destination).with("time", utc(last.time_ms));
                 self.node.findings().raise(finding);
@@ -205,6 +208,19 @@ impl Results {
             was_overdue = overdue.is_some();
             waybill_tasks::tick(LOOK_EVERY).await;
         }
+    }
+
+    /// Returns the last backup if it is too old.
+    fn overdue(&self) -> Option<Completed> {
+        let now_ms = self.node.clock().now_ms();
+        self.last_backup.get().filter(|last| now_ms.saturating_sub(last.time_ms) > BACKUP_AGE_MS_MAX)
+    }
+
+    /// Whether the last run to the destination of a failed one was complete.
+    fn is_made_up_for(&self, failed: &Finding) -> bool {
+        let all = self.destinations.lock();
+        let known = all.iter().find(|known| failed.has("destination", &known.address));
+        known.and_then(|known| known.ended.as_ref()).is_some_and(|ended| ended.outcome == Outcome::Complete)
     }
 
     async fn note_unreported(&self) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! Raises an alert when an expected batch has not arrived on a topic.
+//! Raises an alert when an expected batch has not arrived on a topic, and ends it when one has.
 //!
 //! Only the leader of the organisation ledger does this.
 
@@ -6,12 +6,12 @@ use super::{EXPECTS, Expecting, Schedule};
 use crate::health::Monitor;
 use crate::ledgers::Ledgers;
 use crate::own_batches;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 use waybill_consensus::node::Node;
 use waybill_ledger::evidence::SourceError;
-use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::findings::{Check, Finding, Subject, Watch};
 use waybill_ledger::pages::PagesBackwards;
 use waybill_ledger::state_machine::Topic;
 use waybill_storage::hint::Hint;
@@ -35,21 +35,38 @@ struct Watched {
     last_ms: Option<u64>,
     look_at_ms: u64,
     raised_ms: Option<u64>,
+    /// Whether the last look has found nothing overdue. It is false before the first.
+    is_on_time: bool,
 }
 
 /// Runs until the node stops.
 pub async fn run(ledgers: Ledgers, health: Monitor) {
     let mut all = BTreeMap::new();
+    let mut _watch = None;
     loop {
         waybill_tasks::tick(LOOK_EVERY).await;
-        let stored = ledgers.organisation().readings(EXPECTS);
         // A node that is behind must not judge: the batches may be among those that it has yet to fetch.
-        if stored.is_empty() || !ledgers.consensus.organisation_status().current().leads() || !health.is_current() {
+        if !ledgers.consensus.organisation_status().current().leads() || !health.is_current() {
+            // Another node may end an alert meanwhile, which this one must then be ready to raise again.
+            all.values_mut().for_each(Watched::forget_verdict);
+            _watch = None;
             continue;
         }
-        let ledgers = ledgers.clone();
-        all = blocking(move || look_at_all(&ledgers, all, stored)).await;
+        let stored = ledgers.organisation().readings(EXPECTS);
+        let looking = ledgers.clone();
+        all = if stored.is_empty() {
+            BTreeMap::new()
+        } else {
+            blocking(move || look_at_all(&looking, all, stored)).await
+        };
+        _watch = Some(watch(&ledgers.consensus, &all));
     }
+}
+
+/// Ends the alerts about the topics that are on time, or of which nothing is expected any more.
+fn watch(node: &Node, all: &BTreeMap<TopicId, Watched>) -> Watch {
+    let late = BTreeSet::from_iter(all.iter().filter(|(_, watched)| !watched.is_on_time).map(|(id, _)| *id));
+    node.findings().watch(&[Check::FeedSilent], move |finding| finding.topic.is_some_and(|id| !late.contains(&id)))
 }
 
 fn look_at_all(
@@ -75,14 +92,21 @@ impl Watched {
     fn new(text: String) -> Option<Self> {
         let expecting: Expecting = serde_json::from_str(&text).ok()?;
         let schedule = expecting.expectation.schedule().ok()?;
-        Some(Watched { text, expecting, schedule, last_ms: None, look_at_ms: 0, raised_ms: None })
+        Some(Watched { text, expecting, schedule, last_ms: None, look_at_ms: 0, raised_ms: None, is_on_time: false })
+    }
+
+    fn forget_verdict(&mut self) {
+        self.look_at_ms = 0;
+        self.raised_ms = None;
+        self.is_on_time = false;
     }
 
     fn look(&mut self, node: &Node, topic: &Topic, now_ms: u64) {
         let Some(last_ms) = last_batch_ms(node, topic).or_log("no partner is blamed for a silent feed") else { return };
         self.last_ms = self.last_ms.max(last_ms);
         let deadline_ms = self.schedule.next_deadline(self.expecting.since_ms, self.last_ms).unwrap_or(u64::MAX);
-        if now_ms < deadline_ms {
+        self.is_on_time = now_ms < deadline_ms;
+        if self.is_on_time {
             self.look_at_ms = deadline_ms.min(now_ms + REPEAT_AFTER_MS);
             self.raised_ms = None;
             return;

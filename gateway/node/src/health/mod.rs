@@ -14,10 +14,12 @@
 //! | `in_sync` | which replicas of a partition keep up: Kafka's ISR |
 //! | `quorums` | which partitions cannot be written, and which nodes they wait for |
 //! | `progress` | the ledgers and consumers that are stuck |
+//! | `endings` | when the alerts about halted replicas and differing clocks are over |
 //! | `safety` | what the loss of one disk would cost |
 
 mod catch_up;
 pub mod disk;
+mod endings;
 mod in_sync;
 mod last_seen;
 mod peers;
@@ -219,6 +221,7 @@ impl Monitor {
 
     /// Keeps the state current, and logs problems, until the node stops.
     pub async fn run(self) {
+        let _watches = [endings::watch_halts(&self), endings::watch_clocks(&self.ledgers.consensus)];
         tokio::select! {
             () = catch_up::run(&self.ledgers, &self.stage) => {}
             () = in_sync::run(&self.quorums, &self.lagging) => {}

@@ -119,6 +119,11 @@ impl Notices {
         all.extend(problem.map(|problem| (kind, problem)));
     }
 
+    /// Whether there is a warning of this kind.
+    pub fn has(&self, kind: Kind) -> bool {
+        self.0.lock().contains_key(&kind)
+    }
+
     pub(super) fn all(&self) -> Vec<Problem> {
         self.0.lock().values().cloned().collect()
     }

@@ -99,7 +99,7 @@ mod tests {
             summary: String::new(),
             evidence: Vec::new(),
         };
-        Alert { id: 1, finding, first_ms, last_ms, count: 1, expected: None }
+        Alert { id: 1, finding, first_ms, last_ms, count: 1, expected: None, course: <_>::default() }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use super::rules::{Meaning, Sharing, Trust, Use, decide};
 use super::{Names, Naming, UnresolvedName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use waybill_ledger::findings::{Check, Finding};
+use waybill_ledger::findings::{Check, Finding, Subject, Watch};
 use waybill_ledger::full_name::FullName;
 use waybill_ledger::organisation::{BoundBy, NameTarget};
 use waybill_protocol::error::{Failure, Refusal};
@@ -35,6 +35,7 @@ pub struct OutgoingName {
 pub async fn run(naming: Naming) {
     let mut changes = naming.ledgers.consensus.system_changed();
     let mut told = BTreeSet::new();
+    let _watch = watch(&naming);
     loop {
         changes.borrow_and_update();
         let recorded = record(&naming).await;
@@ -48,6 +49,24 @@ pub async fn run(naming: Naming) {
             return;
         }
     }
+}
+
+/// Ends the alerts about the names that are no longer in conflict.
+fn watch(naming: &Naming) -> Watch {
+    let watched = naming.clone();
+    naming.ledgers.consensus.findings().watch(&[Check::NameHidden, Check::NameSuspended], move |finding| {
+        let (Subject::Partner(partner), Some(name)) = (&finding.subject, finding.value_of("name")) else {
+            return false;
+        };
+        let names = watched.names();
+        let conflicts = names.conflicts();
+        let is_its_conflict = |key: &str| conflicts.get(key).is_some_and(|conflict| conflict.kind == finding.kind);
+        // A write that creates a topic raises the alert too, if a partner grants one with that plain name.
+        let is_hiding = finding.kind == Check::NameHidden.kind()
+            && names.system.topic_of(names.org, name).is_some()
+            && finding.topic.is_none_or(|hidden| !names.system.is_deleted(hidden));
+        !is_its_conflict(name) && !is_its_conflict(partner.as_str()) && !is_hiding
+    })
 }
 
 async fn record(naming: &Naming) -> Result<(), Failure> {

@@ -23,8 +23,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const LOADING_TIMEOUT: Duration = Duration::from_secs(10);
 /// After each ledger the count rests this many times as long, so it takes at most 5 % of the stores' time.
 const REST: u32 = 19;
-/// The shortest interval between alerts about one partner. A partner that stays at its limit hits it again after every
-/// removal.
+/// The shortest interval between alerts about a partner that stays without room.
 const ALERT_EVERY: Duration = Duration::from_secs(600);
 
 /// Counts every ledger after a start, and then those that have lost payloads.
@@ -66,10 +65,18 @@ pub(super) async fn run_alerts(reconciler: Arc<Reconciler>) {
     // Load the organisation ledger first, or we may not see a raised budget. A node that cannot reach the others goes
     // on without it.
     let _ = reconciler.node.organisation_barrier(LOADING_TIMEOUT).await;
+    let watched = reconciler.clone();
+    let _watch = reconciler.node.findings().watch(&[Check::OverBudget], move |finding| {
+        let Subject::Partner(sender) = &finding.subject else { return false };
+        !finding.has("limit", "partitions")
+            && *watched.is_counted.borrow()
+            && watched.connector.tally().room(sender) > 0
+    });
     loop {
         waybill_tasks::tick(LOOK_EVERY).await;
         stopped.extend(tally.take_stopped());
-        alerted.retain(|_, at| at.elapsed() < ALERT_EVERY);
+        // An alert is over when its partner has room, so it must be raised again as soon as that is used up.
+        alerted.retain(|sender, at| at.elapsed() < ALERT_EVERY && tally.room(sender) == 0);
         for (sender, ledger) in &stopped {
             // Even if there is room again, a consumer may have got a batch that is not signed for.
             let count = tally.unstored(sender);

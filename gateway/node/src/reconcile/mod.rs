@@ -25,6 +25,7 @@
 //! | `former` | erasures on a ledger that this node no longer follows |
 //! | `counting` | how much the stores hold of each partner's payloads |
 //! | `status` | what is missing or failing, and whether a new node has its payloads |
+//! | `found` | ending the alert about lost batches |
 //! | [`losses`] | giving up lost batches |
 //! | [`only_copies`] | what would be lost with a node |
 //!
@@ -39,6 +40,7 @@ mod drops;
 mod erasures;
 mod fill;
 mod former;
+mod found;
 mod gathering;
 mod lane;
 pub mod losses;
@@ -256,6 +258,7 @@ impl Reconciler {
         tasks.restarting("scrub", this.clone(), scrub::run);
         tasks.restarting("counting", this.clone(), counting::run_counts);
         tasks.restarting("room", this.clone(), counting::run_alerts);
+        tasks.restarting("found", this.clone(), found::run);
         tasks.restarting("stores", this.clone(), status::run_store_checks);
         tasks.restarting_job("kept-files", this.clone(), drops::learn_of_sinks);
         tasks.restarting_job("copying", this.clone(), status::await_payloads);

@@ -192,6 +192,10 @@ impl Rivals {
     }
 
     async fn run(self: Arc<Self>) {
+        let rivals = self.clone();
+        let _watch = self.node().findings().watch(&[Check::TwoSuccessors], move |_| {
+            rivals.noted.try_lock().is_ok_and(|noted| noted.iter().all(|rival| rival.is_chosen))
+        });
         let mut stored = None::<Vec<Rival>>;
         let mut told = BTreeSet::new();
         loop {

@@ -6,10 +6,13 @@
 //!                                                                 \--> `waybill alerts`, the web page
 //! ```
 //!
+//! An alert about a condition is marked as over once that has ended: see `ending`.
+//!
 //! # Invariants
 //! - **Raising an alert never waits**, and a flood of findings costs a node only one command a second.
 //! - **Every node of the organisation lists the same alerts**, and no other organisation sees them.
 
+mod ending;
 mod view;
 
 pub use view::{AlertView, rounded};
@@ -22,6 +25,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use waybill_ledger::organisation::alerts::{AlertCommand, Raise};
 use waybill_ledger::organisation::{Answer, Command};
+use waybill_node::health::Monitor;
 use waybill_node::ledgers::{Changes, Ledgers};
 use waybill_node::names::Naming;
 use waybill_protocol::error::{Failure, Refusal};
@@ -73,8 +77,8 @@ impl Alerts {
     }
 }
 
-/// Starts the task that turns this node's findings into alerts.
-pub fn start(naming: Naming, tasks: &Tasks) {
+/// Starts the tasks that turn this node's findings into alerts, and that mark alerts as over.
+pub fn start(naming: Naming, health: Monitor, tasks: &Tasks) {
     // Prometheus sees no increase in a counter that first appears with a 1.
     for kind in Check::ALL.iter().map(|check| check.kind()).chain([UNUSUAL]) {
         counter(kind).increment(0);
@@ -82,6 +86,8 @@ pub fn start(naming: Naming, tasks: &Tasks) {
     let raised = Arc::new(Notify::new());
     let wake = raised.clone();
     naming.ledgers.consensus.findings().subscribe(move || wake.notify_one());
+    let state = (naming.ledgers.clone(), health);
+    tasks.restarting("alert-ends", state, |(ledgers, health)| ending::run(ledgers, health));
     tasks.restarting("alerts", (naming, raised), |(naming, raised)| run_findings(naming, raised));
 }
 
@@ -128,7 +134,8 @@ async fn run_findings(naming: Naming, raised: Arc<Notify>) {
 
 fn raising(ledgers: &Ledgers, findings: Vec<(Finding, u64)>) -> AlertCommand {
     let time_ms = ledgers.consensus.findings().command_time_ms(ledgers.now_ms());
-    AlertCommand::Raise(Raise { node: ledgers.node, time_ms, findings })
+    let raise = Raise { node: ledgers.node, time_ms, findings };
+    if ledgers.system().rules().end_alerts() { AlertCommand::Report(raise) } else { AlertCommand::Raise(raise) }
 }
 
 fn announce(naming: &Naming, started: &[u64]) {

@@ -53,7 +53,7 @@ impl<'a> AlertView<'a> {
 
     /// The form of events and of `waybill alerts --json`. Fields that do not apply are left out.
     pub fn to_json(&self) -> Value {
-        let Alert { id, finding, first_ms, last_ms, count, expected } = self.alert;
+        let Alert { id, finding, first_ms, last_ms, count, expected, course } = self.alert;
         let evidence: Map<_, _> = finding.evidence.iter().map(|(name, value)| (name.clone(), json!(value))).collect();
         let mut json = json!({
             "alert": id,
@@ -66,6 +66,7 @@ impl<'a> AlertView<'a> {
             "last": utc(*last_ms),
             "count": count,
             "expected": expected.as_ref().map(|expected| json!({ "by": expected.by, "at": utc(expected.at_ms) })),
+            "over": course.over_ms.map(utc),
         });
         match &finding.subject {
             Subject::User(name) => json["user"] = json!(name),
@@ -95,7 +96,7 @@ impl<'a> AlertView<'a> {
 /// A paragraph for a terminal.
 impl fmt::Display for AlertView<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Alert { id, finding, first_ms, last_ms, count, expected } = self.alert;
+        let Alert { id, finding, first_ms, last_ms, count, expected, course } = self.alert;
         writeln!(f, "alert {id}, {}: {}", finding.kind, plain(&finding.summary))?;
         let mut row = |name: &str, value: &str| writeln!(f, "  {name:<14} {}", plain(value));
         row("about", &self.subject())?;
@@ -105,6 +106,9 @@ impl fmt::Display for AlertView<'_> {
         match count {
             1 => row("time", &utc(*first_ms))?,
             _ => row("time", &format!("{count} times from {} to {}", utc(*first_ms), utc(*last_ms)))?,
+        }
+        if let Some(over_ms) = course.over_ms {
+            row("over", &format!("since {}", utc(over_ms)))?;
         }
         if let Some(unusual) = &finding.unusual {
             let [value, low, high] = [unusual.value, unusual.usual_low, unusual.usual_high].map(rounded);
@@ -137,7 +141,7 @@ mod tests {
             summary: "Too much.".into(),
             evidence: vec![("window".into(), "1 min".into())],
         };
-        let alert = Alert { id: 7, finding, first_ms: 0, last_ms: 0, count: 1, expected: None };
+        let alert = Alert { id: 7, finding, first_ms: 0, last_ms: 0, count: 1, expected: None, course: <_>::default() };
         let view = AlertView { alert: &alert, organisation: None, topic: None, full_name: None };
         let time = "1970-01-01T00:00:00.000Z";
         let lines = [

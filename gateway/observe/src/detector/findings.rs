@@ -52,6 +52,38 @@ pub(super) fn of_shortfall(
         .with("typical", rounded(typical))
 }
 
+/// Ends the alerts about the feeds that were back in the last hour, or whose topic is deleted. `low` has the feeds that
+/// are still short, which one good hour does not change.
+pub(super) fn watch_shortfalls(detector: &Detector, low: &[&Series], naming: &Naming) -> findings::Watch {
+    let is_judged = |(series, _): &(&Series, f64)| !low.contains(series);
+    let amounts = detector.last_hours().filter(is_judged).map(|(series, amount)| (series.clone(), amount));
+    let amounts = Vec::from_iter(amounts);
+    let ledgers = naming.ledgers.clone();
+    naming.ledgers.consensus.findings().watch(&[Check::FeedLow], move |finding| {
+        let subject = subject_of(finding);
+        let is_back = |(series, amount): &(Series, f64)| {
+            (&series.subject, series.topic) == (&subject, finding.topic)
+                && shortfall_in(finding, series.signal).is_some_and(|shortfall| shortfall.is_ended_by(*amount))
+        };
+        finding.topic.is_some_and(|topic| ledgers.system().is_deleted(topic)) || amounts.iter().any(is_back)
+    })
+}
+
+/// Reads back what [`of_shortfall`] has written. Returns `None` if the finding is about another signal.
+fn shortfall_in(finding: &Finding, signal: Signal) -> Option<Shortfall> {
+    let number = |name| finding.value_of(name)?.replace(',', "").parse::<f64>().ok();
+    Some(Shortfall { hours: number("hours")? as usize, value: number(signal.name())?, typical: number("typical")? })
+}
+
+fn subject_of(finding: &Finding) -> Subject {
+    match &finding.subject {
+        findings::Subject::Partner(org) => Subject::Partner(org.clone()),
+        findings::Subject::User(name) => Subject::User(name.as_str().into()),
+        findings::Subject::Node(node) => Subject::Node(*node),
+        findings::Subject::Topic => Subject::Topic,
+    }
+}
+
 fn named(subject: &Subject, naming: &Naming) -> (findings::Subject, String) {
     match subject {
         Subject::Partner(org) => (findings::Subject::Partner(org.clone()), org.to_string()),
@@ -76,12 +108,7 @@ pub(super) fn learn_expected(ledgers: &Ledgers, detector: &mut Detector) -> bool
 fn mark(alert: &Alert) -> Option<(Series, u64, u64)> {
     let marked_ms = alert.expected.as_ref()?.at_ms;
     let signal = Signal::named(&alert.finding.unusual.as_ref()?.feature)?;
-    let subject = match &alert.finding.subject {
-        findings::Subject::Partner(org) => Subject::Partner(org.clone()),
-        findings::Subject::User(name) => Subject::User(name.as_str().into()),
-        findings::Subject::Node(node) => Subject::Node(*node),
-        findings::Subject::Topic => Subject::Topic,
-    };
+    let subject = subject_of(&alert.finding);
     // Start a minute earlier. An alert is stamped when it is sequenced, which may be just after the end of the hour
     // that it is about.
     let first_ms = alert.first_ms.saturating_sub(60_000);

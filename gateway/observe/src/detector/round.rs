@@ -10,6 +10,7 @@ use waybill_types::access::PartnerOperation;
 use std::sync::Arc;
 use std::time::Instant;
 use waybill_detector::{Detector, HOUR_MS};
+use waybill_ledger::findings::Watch;
 use waybill_tasks::{Failed, spawn_blocking};
 
 /// Runs a node's rounds. Whatever may block or panic runs on a blocking thread.
@@ -104,6 +105,8 @@ pub(super) struct Active {
     is_full: bool,
     /// When it began to run here, in milliseconds since 1970.
     started_ms: u64,
+    /// Ends the alerts about low feeds, by what the last hour has brought.
+    shortfall_watch: Option<Watch>,
 }
 
 impl Active {
@@ -115,7 +118,15 @@ impl Active {
             tracing::info!(hours_learned = detector.hours_learned(), "this node is the organisation's detector");
         }
         let tail = Tail::new(detection.naming.ledgers.consensus.clone());
-        Active { detector, stamp, tail, gauges: Gauges::default(), is_full: false, started_ms: now_ms }
+        Active {
+            detector,
+            stamp,
+            tail,
+            gauges: Gauges::default(),
+            is_full: false,
+            started_ms: now_ms,
+            shortfall_watch: None,
+        }
     }
 
     /// Feeds one round's amounts to the detector, and raises alerts. Returns whether the detector has learned something
@@ -157,10 +168,12 @@ impl Active {
 
     /// Raises a finding for each feed with unusually little traffic. It skips periods that this node has partly missed,
     /// and partners whose access has ended.
-    fn report_shortfalls(&self, Detection { naming, .. }: &Detection, now_ms: u64) {
+    fn report_shortfalls(&mut self, Detection { naming, .. }: &Detection, now_ms: u64) {
         let system = naming.ledgers.system();
         let us = &naming.ledgers.org;
+        let mut low = Vec::new();
         for (series, shortfall) in self.detector.shortfalls() {
+            low.push(series);
             let Some(topic) = series.topic.and_then(|id| system.topic(id)) else { continue };
             let is_wanted = match &series.subject {
                 Subject::Partner(sender) => {
@@ -174,6 +187,7 @@ impl Active {
                 naming.ledgers.consensus.findings().raise(findings::of_shortfall(series, shortfall, naming));
             }
         }
+        self.shortfall_watch = Some(findings::watch_shortfalls(&self.detector, &low, naming));
     }
 
     fn save(&mut self, detection: &Detection, now_ms: u64) {

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use waybill_broker::broker::Broker;
 use waybill_consensus::node::{ShownBy, Superseded};
 use waybill_identity::Identity;
-use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::findings::{Check, Finding, Subject, Watch};
 use waybill_node::joining::{Invitations, Issued};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry;
@@ -46,6 +46,8 @@ struct RejoinServer {
     removal: Removal,
     /// The changes that our links have adopted although the system ledger lacked them. Callers must build on them.
     adopted: Mutex<Vec<NetworkChange>>,
+    /// Ends the alert about a forgotten member once it is back.
+    _readmissions: Watch,
 }
 
 /// Starts answering calls, and the background jobs that make calls. If the node turns out to be dismissed, it has
@@ -54,6 +56,8 @@ pub async fn serve_successors(broker: &Broker, identity: Arc<Identity>, removal:
     if let Err(error) = removal.keep().await {
         tracing::error!(%error, "the organisation's removal cannot be noted in the data directory, so backups may lack it");
     }
+    let ledgers = broker.ledgers.clone();
+    let is_back = move |finding: &Finding| matches!(&finding.subject, Subject::Partner(org) if ledgers.system().roster().part(org).is_some());
     let server = Arc::new(RejoinServer {
         ledgers: broker.ledgers.clone(),
         invitations: broker.invitations.clone(),
@@ -62,6 +66,7 @@ pub async fn serve_successors(broker: &Broker, identity: Arc<Identity>, removal:
         is_successor: broker.restore_catch_up.predecessor().is_some(),
         removal,
         adopted: Mutex::default(),
+        _readmissions: broker.ledgers.consensus.findings().watch(&[Check::ForgottenMember], is_back),
     });
     protocol::serve(server.clone(), port, tasks);
     crate::rivals::start(broker.rivals.clone(), port, tasks);

@@ -61,6 +61,7 @@ pub fn reload_folders(config_file: &Path, is_connector: bool, broker: &Broker, r
             tracing::error!(%mistakes, "the sources and sinks were not reloaded: keeping the old ones");
             // `systemctl reload` reports success as soon as it has sent its signal.
             let finding = Finding::failed(Check::ReloadRefused, Subject::Node(broker.ledgers.node));
+            running.note_refused_reload();
             broker.alerts.raise(finding.with("reason", mistakes));
         }
     }

@@ -110,6 +110,7 @@ impl Certificates {
         self.measure();
         let time = self.consensus.time();
         time.first_look().await;
+        let mut watch = None;
         loop {
             let this = self.clone();
             let renewing = blocking(move || {
@@ -122,6 +123,12 @@ impl Certificates {
                     let finding = Finding::failed(Check::CertificateExpires, Subject::Node(self.identity.node));
                     self.consensus.findings().raise(finding.with("certificate", sentence));
                 }
+            }
+            // Only a check that has been made says anything by the absence of its warning.
+            if !is_postponed && watch.is_none() {
+                let notices = self.notices.clone();
+                let is_renewed = move |_: &Finding| !notices.has(Kind::CertificateExpires);
+                watch = Some(self.consensus.findings().watch(&[Check::CertificateExpires], is_renewed));
             }
             waybill_tasks::tick(if time.certain_ms().is_none() { LOOK_IN_DOUBT_EVERY } else { LOOK_EVERY }).await;
         }

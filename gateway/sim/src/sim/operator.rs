@@ -320,6 +320,24 @@ impl Sim {
         })
     }
 
+    /// Waits until there is an alert of this kind, and all of them are over.
+    #[track_caller]
+    pub fn alert_ends(&mut self, name: &str, kind: &str) {
+        self.eventually(&format!("{kind} is over at {name}"), |sim| {
+            let alerts = Vec::from_iter(sim.alerts(name).into_iter().filter(|alert| alert["kind"] == kind));
+            let is_over = !alerts.is_empty() && alerts.iter().all(|alert| alert["over"].is_string());
+            is_over.then_some(()).ok_or_else(|| format!("{alerts:?}"))
+        });
+    }
+
+    /// Asserts that an alert of this kind is not over, after far longer than it takes to mark one.
+    #[track_caller]
+    pub fn alert_lasts(&mut self, name: &str, kind: &str) {
+        self.sleep(std::time::Duration::from_secs(15));
+        let alerts = self.alerts(name);
+        assert!(alerts.iter().any(|alert| alert["kind"] == kind && alert["over"].is_null()), "{kind}: {alerts:?}");
+    }
+
     /// Waits for the oldest event of a type about a topic, and returns its `data`.
     #[track_caller]
     pub fn event(&mut self, name: &str, topic: &str, kind: &str) -> Value {

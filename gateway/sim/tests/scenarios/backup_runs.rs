@@ -142,13 +142,17 @@ fn age_and_result_are_metrics_alerts_and_a_line_on_the_page() {
         assert!(sim.metric("acme", "waybill_backup_age_seconds") >= 100.0);
         assert_has(&sim.get("acme", "/"), &["The last run has failed"]);
         assert_has(&sim.waybill("acme", "status"), &["FAILED: ", "is damaged"]);
+        sim.alert_lasts("acme", "backup-failed");
         sim.waybill("acme", "backup acme.backup --anew");
         has_result(sim, "complete");
+        sim.alert_ends("acme", "backup-failed");
 
         sim.stop_all_for(3);
         sim.start(&["acme"]);
         sim.alert("acme", "backup-overdue");
+        sim.alert_lasts("acme", "backup-overdue");
         assert_has(&sim.waybill("acme", IF_DUE), &["no backup there from the last day", "written"]);
+        sim.alert_ends("acme", "backup-overdue");
     });
 }
 

@@ -21,7 +21,7 @@ fn a_boot_a_year_ahead_deletes_nothing_and_the_root_sets_the_ledgers_time_back()
         sim.grant("acme", "globex", "other");
         sim.alert("acme", "clock-differs");
         sim.receipt_says("acme", "month", 1, "TIMES CONTRADICT");
-        sim.sleep(Duration::from_secs(10));
+        sim.alert_lasts("acme", "clock-differs");
 
         // The node sees that its partner agrees with the corrected clock, and starts again.
         sim.set_clock("acme", 0);
@@ -34,6 +34,7 @@ fn a_boot_a_year_ahead_deletes_nothing_and_the_root_sets_the_ledgers_time_back()
         let receipt = sim.receipt_says("globex", "month", 3, "Countersigned by globex");
         assert_has(&receipt, &["TIME SET BACK"]);
         assert_lacks(&receipt, &["TIMES CONTRADICT", "TAKEN OVER"]);
+        sim.alert_ends("acme", "clock-differs");
         trade(sim, "acme", "globex", "later");
         ["acme", "globex"].iter().for_each(|name| is_healthy(sim, name));
         sim.allow_alert("clock-differs");
@@ -106,6 +107,7 @@ fn certificates_renew_while_the_root_is_at_hand_and_otherwise_warn() {
         sim.shows("globex", "/", "the certificate for links expires");
         sim.alert("globex", "certificate-expires");
         sim.logs("acme", "the root has renewed");
+        sim.alert_lasts("globex", "certificate-expires");
 
         sim.stop_all_for(800);
         sim.start(&["acme"]);
@@ -117,6 +119,7 @@ fn certificates_renew_while_the_root_is_at_hand_and_otherwise_warn() {
         let [renewed, by_hand] =
             ["acme", "globex"].map(|name| sim.metric(name, "waybill_certificate_expiry_timestamp_seconds"));
         assert!((renewed - by_hand).abs() < 3600.0, "acme still has its provisional certificate");
+        sim.alert_ends("globex", "certificate-expires");
     });
 }
 

@@ -1,6 +1,7 @@
 //! Tests failure scenarios, each on a simulated network of its own.
 
 mod absences;
+mod alerts;
 mod alone;
 mod answers;
 mod applying;

@@ -92,6 +92,9 @@ fn a_reader_whose_receipts_the_owner_leaves_out_raises_an_alert() {
         sim.counts("globex", "waybill_misdeeds_total");
         let alert = sim.alert("acme", "unordered");
         assert_eq!([&alert["organisation"], &alert["topic"]], ["globex", "orders"]);
+        sim.alert_lasts("acme", "unordered");
+        sim.misbehave("globex", "");
+        sim.alert_ends("acme", "unordered");
     });
 }
 

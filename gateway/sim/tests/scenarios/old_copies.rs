@@ -57,6 +57,7 @@ fn a_node_that_has_forgotten_its_votes_votes_no_more_and_the_others_go_on() {
         sim.counts(leader, "waybill_replicas_halted_total");
         assert_has(&sim.log(leader), &["the replica stops", "its journal has no record of that"]);
         assert_eq!(sim.alert(leader, "replica-halted")["organisation"], leader);
+        sim.alert_lasts(leader, "replica-halted");
         sim.start(&[witness]);
         let halted = |sim: &mut Sim| {
             Vec::from_iter(sim.machines().iter().map(|name| sim.metric(name, "waybill_replicas_halted_total")))

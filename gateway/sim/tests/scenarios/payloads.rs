@@ -40,9 +40,12 @@ fn a_loss_is_told_before_anybody_reads_and_one_command_lets_consumers_go_on() {
             "{table}"
         );
 
+        sim.kill_and_restart(&["acme"]);
+        sim.alert_lasts("acme", "lost-payload");
         assert!(
             sim.waybill("acme", "payload lost --skip --topic orders").starts_with("1 lost batch of orders is given up")
         );
+        sim.alert_ends("acme", "lost-payload");
         ["acme", "globex"].iter().for_each(|name| sim.reads(name, "orders", "2:c=behind-the-hole"));
         sim.says("acme", "payload lost", "nothing is lost");
         sim.eventually("the warning ends", |sim| {

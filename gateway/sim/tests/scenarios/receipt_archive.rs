@@ -54,6 +54,7 @@ fn deletion_compaction_and_cuts_wait_at_both_ends_and_erasure_does_not() {
                 archives(sim, name, &[value, "received ", "by globex"]);
             }
             assert_lacks(&archived(sim, name).concat(), &["a-private-matter"]);
+            sim.alert_ends(name, "receipt-archive-paused");
             sim.reads(name, "prices", "1:tea=2");
             sim.eventually("the deleted payloads go", |sim| holds(sim.metric(name, REMOVED) >= 3.0, "not yet"));
             sim.counts(name, CUT);

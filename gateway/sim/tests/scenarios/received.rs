@@ -266,12 +266,14 @@ fn what_a_backup_leaves_out_is_reported_as_lost_and_can_be_given_up() {
         sim.shows("acme", "/readyz", "1 batch that this organisation has sent or received is lost");
         assert_eq!(sim.alert("acme", "lost-payload")["topic"], "inbound");
         assert_eq!(sim.try_fetch("acme", "inbound", 0).unwrap_or_default(), 0, "a consumer skips it unasked");
+        sim.alert_lasts("acme", "lost-payload");
 
         assert_has(&sim.waybill("acme", "payload lost --skip --topic inbound"), &["1 lost batch"]);
+        sim.alert_ends("acme", "lost-payload");
         sim.reads("acme", "inbound", "1:b=ours");
         sim.kill_and_restart(&["acme"]);
         sim.reads("acme", "inbound", "1:b=ours");
-        assert_has(&sim.waybill("acme", "payload lost"), &["nothing is lost"]);
+        sim.says("acme", "payload lost", "nothing is lost");
     });
 }
 

@@ -100,6 +100,10 @@ fn crosses_over(sim: &mut Sim, second: &str) {
     for name in ["globex", second] {
         is_healthy(sim, name);
         assert_lacks(&format!("{:?}", sim.alerts(name)), &["forged", "\"fork\""]);
+        sim.eventually("the alerts about the split are over", |sim| {
+            let status = sim.waybill(name, "status");
+            holds(!status.contains("two-successors") && !status.contains("replica-halted"), status)
+        });
     }
 }
 

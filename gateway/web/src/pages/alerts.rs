@@ -12,12 +12,16 @@ use waybill_observe::alerts::{AlertView, rounded};
 
 pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
     visit.viewer.sees_cluster().map_err(Unavailable::Forbidden)?;
-    let (open, expected): (Vec<_>, Vec<_>) = visible(visit).into_iter().partition(|alert| alert.expected.is_none());
+    let (open, closed): (Vec<_>, Vec<_>) = visible(visit).into_iter().partition(Alert::is_open);
+    let (expected, over): (Vec<_>, Vec<_>) = closed.into_iter().partition(|alert| alert.course.over_ms.is_none());
     let body = html! {
         (search(visit, "Kind, partner, user or topic"))
         (list(visit, "page", &open))
         @if !expected.is_empty() {
             (section("Marked as expected", list(visit, "expected", &expected)))
+        }
+        @if !over.is_empty() {
+            (section("Over", list(visit, "over", &over)))
         }
     };
     Ok(Page::new("Alerts", body))
@@ -30,9 +34,9 @@ fn visible(visit: &Visit) -> Vec<Alert> {
     alerts
 }
 
-/// Returns the visible alerts that are not marked as expected.
+/// Returns the visible alerts that are neither over nor marked as expected.
 pub(super) fn open(visit: &Visit) -> Vec<Alert> {
-    visible(visit).into_iter().filter(|alert| alert.expected.is_none()).collect()
+    visible(visit).into_iter().filter(Alert::is_open).collect()
 }
 
 pub(super) fn few(visit: &Visit, alerts: &[Alert]) -> Markup {
@@ -57,10 +61,10 @@ fn card(visit: &Visit, alert: &Alert) -> Markup {
     let id = alert.id.to_string();
     let view = view(visit, alert);
     let named = finding.topic.and_then(|topic| visit.viewer.topic_by_id(topic));
-    let tone = match (&alert.expected, &finding.unusual) {
-        (Some(_), _) => Tone::Neutral,
-        (None, Some(_)) => Tone::Warning,
-        (None, None) => Tone::Bad,
+    let tone = match (alert.is_open(), &finding.unusual) {
+        (false, _) => Tone::Neutral,
+        (true, Some(_)) => Tone::Warning,
+        (true, None) => Tone::Bad,
     };
     let mut known = vec![("About", text(view.subject()))];
     known.extend(view.topic.iter().map(|name| ("Topic", if named.is_some() { topic_link(name) } else { text(name) })));
@@ -79,9 +83,12 @@ fn card(visit: &Visit, alert: &Alert) -> Markup {
         }
         (facts(known))
         details { summary { "Evidence" } (facts(evidence.chain(times))) }
+        @if let Some(over_ms) = alert.course.over_ms {
+            p.quiet { "Over since " (date(over_ms)) "." }
+        }
         @if let Some(expected) = &alert.expected {
             p.quiet { "Marked as expected by " (text(&expected.by)) ", " (date(expected.at_ms)) "." }
-        } @else {
+        } @else if alert.is_open() {
             div.actions {
                 @if let (Subject::Partner(partner), Some(named)) = (&finding.subject, &named) {
                     (holds::control(visit, named, partner, if is_about_writes { HoldScope::Writes } else { HoldScope::Pulls }))

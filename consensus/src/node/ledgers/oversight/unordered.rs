@@ -4,8 +4,8 @@
 
 use super::{Context, ROUND};
 use crate::node::Movements;
-use std::collections::BTreeMap;
-use waybill_ledger::findings::{Check, Finding, Subject};
+use std::collections::{BTreeMap, BTreeSet};
+use waybill_ledger::findings::{Check, Finding, Subject, Watch};
 use waybill_types::{LedgerId, OrgId};
 
 /// For how many rounds an envelope may wait. They are counted rather than timed, so that a pause of our own blames
@@ -30,6 +30,7 @@ pub(super) async fn run(context: Context) {
     // A ledger's value is `None` while the organisation that sequences it is away.
     let mut waiting: BTreeMap<LedgerId, Option<UnsequencedEnvelope>> = BTreeMap::new();
     let mut movements = Movements::of(&context.replicas);
+    let mut _watch;
     loop {
         waybill_tasks::tick(ROUND).await;
         let before = std::mem::take(&mut waiting);
@@ -62,7 +63,16 @@ pub(super) async fn run(context: Context) {
                 context.findings.raise(finding.with("waiting for", format_args!("{} s", (ROUND * rounds).as_secs())));
             }
         }
+        _watch = watch(&context, &waiting);
     }
+}
+
+/// Ends the alerts about the ledgers on which no envelope has waited for a whole round.
+fn watch(context: &Context, waiting: &BTreeMap<LedgerId, Option<UnsequencedEnvelope>>) -> Watch {
+    let delayed = waiting.iter().filter(|(_, oldest)| oldest.is_none_or(|envelope| envelope.rounds > 0));
+    let topics = BTreeSet::from_iter(delayed.map(|(ledger, _)| ledger.topic));
+    let has_ended = move |finding: &Finding| !topics.contains(&finding.topic.unwrap_or(LedgerId::SYSTEM.topic));
+    context.findings.watch(&[Check::Unordered], has_ended)
 }
 
 /// Blames the owner, unless it may be waiting for its operator: an owner that has yet to follow a takeover of the

@@ -66,6 +66,9 @@ pub async fn run(ledgers: Ledgers, dir: PathBuf) {
 
 async fn raise_alerts(ledgers: &Ledgers) {
     let mut changes = ledgers.consensus.system_changed();
+    let watched = ledgers.clone();
+    let checks = [Check::MemberNearLimit, Check::MemberOverLimit];
+    let _watch = ledgers.consensus.findings().watch(&checks, move |finding| has_room(&watched.system(), finding));
     let mut alerted = BTreeMap::new();
     loop {
         changes.borrow_and_update();
@@ -89,7 +92,22 @@ fn alert(ledgers: &Ledgers, usage: &Usage) {
     let check = if usage.is_over() { Check::MemberOverLimit } else { Check::MemberNearLimit };
     let finding = Finding::failed(check, Subject::Partner(usage.member.clone()));
     let finding = finding.with("measure", usage.measure).with("needed", usage.used).with("limit", usage.limit);
-    ledgers.consensus.findings().raise(finding);
+    let used = ledgers.system().usage(&usage.member, usage.measure).map_or(usage.used, |now| now.used);
+    let refused = Some(usage.used.saturating_sub(used)).filter(|refused| *refused > 0);
+    ledgers.consensus.findings().raise(refused.into_iter().fold(finding, |it, refused| it.with("refused", refused)));
+}
+
+/// Whether the member in an alert has left, or is clear of that limit now. A change that was refused must fit too.
+fn has_room(system: &SystemState, finding: &Finding) -> bool {
+    let Subject::Partner(member) = &finding.subject else { return false };
+    let measure = Measure::ALL.into_iter().find(|measure| finding.has("measure", &measure.to_string()));
+    let Some(measure) = measure else { return false };
+    let Some(usage) = system.usage(member, measure) else { return true };
+    if finding.kind == Check::MemberNearLimit.kind() {
+        return !usage.is_near();
+    }
+    let refused = finding.value_of("refused").and_then(|refused| refused.parse().ok()).unwrap_or(0);
+    !Usage { used: usage.used.saturating_add(refused), ..usage }.is_over()
 }
 
 fn explain(Usage { member, measure, used, limit }: &Usage) -> String {

@@ -90,6 +90,7 @@ fn a_lone_core_goes_on_below_a_members_proof_only_on_its_operators_word() {
         assert_has(&sim.alert("acme", "forgotten-member").to_string(), &["hooli"]);
         assert_has(&sim.try_waybill("acme", "invite hooli").stderr, &["READMITTED BY ITSELF"]);
         sim.says("acme", "partner list", "hooli");
+        sim.alert_ends("acme", "forgotten-member");
         follow_the_core(sim, "hooli");
         exchange(sim, "acme", "hooli", "nail-orders", &[]);
         is_healthy(sim, "initech");
