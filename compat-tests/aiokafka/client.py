@@ -74,7 +74,7 @@ async def produce(task):
             # `send` waits for room in the accumulator; the future that it gives, for the acknowledgement.
             future = await producer.send(
                 task["topic"],
-                partition=record["partition"],
+                partition=record["partition"] if record["partition"] >= 0 else None,
                 timestamp_ms=record["timestamp"],
                 key=decoded(record["key"]),
                 value=decoded(record["value"]),

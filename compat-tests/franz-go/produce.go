@@ -30,10 +30,14 @@ func send(t task, records []record) ([]delivery, error) {
 	// No RecordDeliveryTimeout: it counts from a record's own timestamp, and these lie in the past.
 	options := []kgo.Opt{
 		kgo.DefaultProduceTopic(t.Topic),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(codec),
 		// The size before compression.
 		kgo.ProducerBatchMaxBytes(recordBytesMax),
+	}
+	if areByKey(records) {
+		options = append(options, kgo.AllowAutoTopicCreation())
+	} else {
+		options = append(options, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	}
 	if !t.Idempotent {
 		// Idempotence is the default. Without it one request is under way per broker, which keeps the order too.

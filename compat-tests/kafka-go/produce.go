@@ -58,6 +58,10 @@ func send(t task, records []record) ([]delivery, error) {
 		Logger:      infoLogger(),
 		ErrorLogger: errorLogger,
 	}
+	if areByKey(records) {
+		writer.Balancer = &kafka.Hash{}
+		writer.AllowAutoTopicCreation = true
+	}
 
 	var messages []kafka.Message
 	for i, r := range records {

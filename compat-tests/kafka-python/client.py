@@ -49,7 +49,7 @@ def produce(task):
         futures.append(
             producer.send(
                 task["topic"],
-                partition=record["partition"],
+                partition=record["partition"] if record["partition"] >= 0 else None,
                 timestamp_ms=record["timestamp"],
                 key=decoded(record["key"]),
                 value=decoded(record["value"]),

@@ -59,7 +59,7 @@ async function produce(task) {
   const delivered = []
   for (const chunk of chunks(records)) {
     const messages = chunk.map(({ partition, timestamp, key, value, headers }) => ({
-      partition,
+      partition: partition < 0 ? undefined : partition,
       timestamp: String(timestamp),
       key: decoded(key),
       value: decoded(value),

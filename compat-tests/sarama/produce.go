@@ -34,7 +34,11 @@ func send(t task, records []record) (deliveries []delivery, err error) {
 	if err := producer.Compression.UnmarshalText([]byte(t.Codec)); err != nil {
 		return nil, err
 	}
-	producer.Partitioner = sarama.NewManualPartitioner
+	if areByKey(records) {
+		producer.Retry.Max = int(patience / producer.Retry.Backoff) // The default gives up after 300 ms.
+	} else {
+		producer.Partitioner = sarama.NewManualPartitioner
+	}
 	producer.RequiredAcks = sarama.WaitForAll
 	producer.Idempotent = t.Idempotent
 	producer.MaxMessageBytes = recordBytesMax

@@ -107,6 +107,7 @@ checks! {
     NameRefused, "name-refused", "A write was refused, because its plain name leads to a partner that you have not chosen for it.";
     NameHidden, "name-hidden", "A name of your own hides a topic that a partner has granted: what is written under it stays at home.";
     NameSuspended, "name-suspended", "A name that begins with one organisation's is bound to another's topic, and cannot be used.";
+    KeysMisplaced, "keys-misplaced", "A producer chose partitions before its topic existed or was granted, so records with one key may be in two partitions.";
     InvalidMessage, "invalid-message", "A replica sent a message that is forged or breaks the protocol.";
     Equivocation, "equivocation", "A replica signed two different votes for the same position.";
     ForgedBlocks, "forged-blocks", "The global ledger was offered blocks that no quorum has certified.";

@@ -29,12 +29,13 @@ fn main() -> ExitCode {
 }
 
 /// The stories that clients have in common, and the headings of their columns.
-const STORIES: [(&str, &str); 7] = [
+const STORIES: [(&str, &str); 8] = [
     ("every_codec_crosses_byte_for_byte", "five codecs, byte for byte"),
     ("records_of_10_mb_cross", "10 MB records"),
     ("gaps_are_passed", "compacted and erased"),
     ("two_members_share_and_one_takes_over", "group that rebalances"),
     ("a_group_that_starts_before_the_grant_gets_every_record", "starts before a grant"),
+    ("keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert", "early keys stay, or alert"),
     ("admin_calls_do_what_they_say", "admin calls"),
     ("log_in_and_tls_let_users_in_and_nobody_else", "SASL and TLS"),
 ];

@@ -10,6 +10,7 @@ mod further_nodes;
 mod inspected;
 mod member_limits;
 mod names;
+mod patterns;
 mod received;
 mod removal;
 mod secured;

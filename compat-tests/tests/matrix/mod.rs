@@ -12,6 +12,7 @@ mod flights;
 mod gaps;
 mod group;
 mod kcat;
+mod keys;
 pub mod kubernetes;
 mod large;
 mod package;
@@ -61,17 +62,17 @@ macro_rules! clients {
 }
 
 clients! {
-    rdkafka: "rdkafka", "needs libssl-dev, and builds a client", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
+    rdkafka: "rdkafka", "needs libssl-dev, and builds a client", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
     rskafka: "rskafka", "slow: builds a client", [];
-    confluent_kafka: "confluent-kafka", "needs Python", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
-    kafka_python: "kafka-python", "needs Python", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
-    aiokafka: "aiokafka", "needs Python", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
-    kafkajs: "kafkajs", "needs Node.js and npm", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
-    java_4: "java-4", "needs a JDK and Maven", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
-    java_3_9: "java-3.9", "needs a JDK and Maven", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
-    franz_go: "franz-go", "needs Go", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
-    sarama: "sarama", "needs Go", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
-    kafka_go: "kafka-go", "needs Go", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
+    confluent_kafka: "confluent-kafka", "needs Python", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
+    kafka_python: "kafka-python", "needs Python", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
+    aiokafka: "aiokafka", "needs Python", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
+    kafkajs: "kafkajs", "needs Node.js and npm", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
+    java_4: "java-4", "needs a JDK and Maven", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
+    java_3_9: "java-3.9", "needs a JDK and Maven", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
+    franz_go: "franz-go", "needs Go", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
+    sarama: "sarama", "needs Go", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
+    kafka_go: "kafka-go", "needs Go", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
 }
 
 #[test]

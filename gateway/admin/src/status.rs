@@ -56,7 +56,7 @@ pub struct Status {
     pub grants: Vec<PendingGrant>,
     /// Newer rules that this node knows, and that are not in force.
     pub upgrade: Option<Upgrade>,
-    /// What `/readyz` reports, apart from links.
+    /// What `/readyz` reports, apart from links, and the consumers that a partner's topic may have stopped.
     pub problems: Vec<Problem>,
     /// The plain names under which writes reach a partner, although no operator has bound them.
     #[serde(default)]
@@ -258,6 +258,7 @@ impl Status {
             fault: health.faults.contains(problem),
             text: problem.to_string(),
         };
+        let problems = health.problems().filter(|problem| problem.kind != Kind::PeersAway).map(problem);
         let last_backup = broker.backups.results.last_backup.get();
         Status {
             organisation: ledgers.org.to_string(),
@@ -298,7 +299,7 @@ impl Status {
             open_alerts: None,
             open_alerts_by_kind: BTreeMap::new(),
             weaknesses: Vec::new(),
-            problems: health.problems().filter(|problem| problem.kind != Kind::PeersAway).map(problem).collect(),
+            problems: problems.chain(stopped_readers(broker)).collect(),
         }
     }
 }
@@ -336,6 +337,12 @@ pub fn invitations(broker: &Broker) -> Vec<Invited> {
         })
     };
     broker.invitations.all().into_iter().filter_map(invited).collect()
+}
+
+/// These are problems of applications, so `/readyz` and the metrics do not have them.
+fn stopped_readers(broker: &Broker) -> impl Iterator<Item = Problem> {
+    let stopped = broker.gate.stopped_readers().into_iter();
+    stopped.map(|readers| Problem { kind: "topic-withdrawn".into(), fault: false, text: readers.to_string() })
 }
 
 fn outgoing_names(broker: &Broker) -> Vec<OutgoingName> {

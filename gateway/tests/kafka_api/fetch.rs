@@ -126,7 +126,8 @@ fn an_offset_that_does_not_exist_is_out_of_range_once_the_node_has_caught_up() {
 fn a_fetch_that_waits_is_told_when_its_topic_is_deleted() {
     let name = "fetch-deleted";
     let mut client = acme_with_topic(name);
-    let mut readers = [Client::connect(acme()), Client::connect(globex())];
+    // For a library that we do not know, a partner's deleted topic is an empty one, and its fetch goes on waiting.
+    let mut readers = [Client::connect(acme()), introduced(globex(), "librdkafka")];
     wait_until_known(&mut readers[1], name);
     let look = fetch_request(name, vec![fetch_partition(0, 0)]).with_max_wait_ms(0);
     // Its node may know the topic before the partition's ledger has begun there.

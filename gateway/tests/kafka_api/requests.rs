@@ -8,7 +8,8 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
-use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
+use kafka_protocol::messages::{ApiVersionsRequest, FetchRequest, ListOffsetsRequest};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 use waybill_protocol::batch::build::Builder;
@@ -20,6 +21,7 @@ pub mod code {
     pub const OFFSET_OUT_OF_RANGE: i16 = 1;
     pub const CORRUPT_MESSAGE: i16 = 2;
     pub const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
+    pub const LEADER_NOT_AVAILABLE: i16 = 5;
     pub const NOT_LEADER_OR_FOLLOWER: i16 = 6;
     pub const MESSAGE_TOO_LARGE: i16 = 10;
     pub const OFFSET_METADATA_TOO_LARGE: i16 = 12;
@@ -106,6 +108,14 @@ pub fn batch_from(time_ms: i64, values: &[&str]) -> Builder {
     numbered.fold(builder, |builder, (index, value)| {
         builder.record(time_ms + index as i64, Some(b"key"), Some(value.as_bytes()))
     })
+}
+
+/// A connection of the client library with this name.
+pub fn introduced(address: SocketAddr, software: &str) -> Client {
+    let mut client = Client::connect(address);
+    let request = ApiVersionsRequest::default().with_client_software_name(text(software));
+    assert_eq!(client.ask(3, &request.with_client_software_version(text("1"))).error_code, 0);
+    client
 }
 
 /// What became of one batch.

@@ -17,11 +17,13 @@
 mod acls;
 mod operating;
 pub mod rules;
+mod stopped;
 mod trail;
 mod typed_names;
 
 pub use acls::Acls;
 pub use operating::EvidenceTopic;
+pub use stopped::StoppedReaders;
 pub use trail::Login;
 
 use crate::audit::{Audit, Door};
@@ -32,6 +34,7 @@ use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
+use stopped::RefusedReaders;
 use tokio::time::Instant;
 use trail::Trail;
 use typed_names::TypedNames;
@@ -94,6 +97,7 @@ pub struct Gate {
     unwritable: LogLimiter<String>,
     /// Caches the name under which clients last used each topic id. A miss may scan all topics.
     names_by_id: DashMap<uuid::Uuid, String>,
+    refused_readers: RefusedReaders,
 }
 
 impl Gate {
@@ -102,7 +106,8 @@ impl Gate {
         let ledgers = naming.ledgers.clone();
         let unwritable = LogLimiter::default();
         let names_by_id = DashMap::new();
-        Gate { ledgers, naming, permissions, detection, audit, unwritable, names_by_id }
+        let refused_readers = RefusedReaders::default();
+        Gate { ledgers, naming, permissions, detection, audit, unwritable, names_by_id, refused_readers }
     }
 }
 
@@ -116,13 +121,18 @@ pub struct Session {
     trail: Trail,
     /// What the request's names have turned out to mean, if a person has typed them.
     typed_names: Option<Arc<TypedNames>>,
+    /// Whether the request is a consumer's fetch.
+    is_reading: bool,
+    /// Whether partners' deleted topics appear as empty ones.
+    shows_deleted: bool,
 }
 
 impl Session {
     /// Creates the session for one request, which the audit log calls `request`.
     pub fn new(gate: Arc<Gate>, context: Context, door: Door, request: impl Into<Cow<'static, str>>) -> Self {
         let acls = Acls::of(gate.clone(), &context.principal, context.address.ip());
-        let session = Session { context, gate, acls, trail: Trail::new(door, request.into()), typed_names: None };
+        let trail = Trail::new(door, request.into());
+        let session = Session { context, gate, acls, trail, typed_names: None, is_reading: false, shows_deleted: false };
         session.note_request();
         session
     }
@@ -144,9 +154,14 @@ impl Session {
         self.trail.door == Door::Kafka
     }
 
+    /// Makes partners' deleted topics appear as empty ones in this request.
+    pub fn showing_deleted(self) -> Self {
+        Session { shows_deleted: true, ..self }
+    }
+
     /// A snapshot of what topic names mean to this organisation's clients.
     pub fn names(&self) -> Names<'_> {
-        self.gate.naming.names()
+        self.gate.naming.names().showing_deleted(self.shows_deleted)
     }
 
     /// Tells the detector of something that the user has done.
@@ -197,7 +212,7 @@ impl Session {
         if !may {
             return Err(self.denied(operation, ResourceKind::Topic, name));
         }
-        match found {
+        let admitted = match found {
             Ok(topic) => self.admit(topic, operation),
             Err(unresolved) => {
                 let failure = self.gate.naming.refuse(name, unresolved);
@@ -211,7 +226,11 @@ impl Session {
                 }
                 Err(failure)
             }
+        };
+        if self.is_reading && admitted.is_err() {
+            self.note_stopped(name);
         }
+        admitted
     }
 
     /// Accepts the partner whose topic has this full name, if the ACLs let the client read or write it.

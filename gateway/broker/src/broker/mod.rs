@@ -315,6 +315,7 @@ impl Broker {
             naming: naming.clone(),
             settings: settings.clone(),
             copy_rule,
+            misled: Default::default(),
         });
         let quotas = Arc::new(Quotas::new(ledgers.clone()));
         let users = Arc::new(Users::new(consensus.organisation().clone(), &secret));

@@ -4,24 +4,28 @@
 mod error;
 mod idle;
 mod placeholders;
+mod software;
 
 pub use error::ConnectionError;
 pub use idle::{IdlePartitions, Watched};
 pub use placeholders::Placeholders;
+pub use software::Software;
 
-use kafka_protocol::messages::ApiVersionsRequest;
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use waybill_auth::Principal;
 use waybill_node::listener::{Listener, SecurityProtocol};
 use waybill_protocol::fetch::FetchSession;
+use waybill_protocol::text::plain;
 use waybill_protocol::wire::frame::RequestHeader;
 use waybill_protocol::wire::response::{EncodeError, Response};
 use waybill_protocol::wire::versions::Api;
+
+/// How many characters of a client id are kept beyond its request.
+const CLIENT_ID_CHARACTERS_MAX: usize = 200;
 
 /// The client of a connection.
 #[derive(Clone, Debug)]
@@ -124,6 +128,11 @@ impl Context {
         self.principal == Principal::Anonymous && self.address.ip().to_canonical().is_loopback()
     }
 
+    /// The client id in a form that is safe to keep and to print. A client can send 32 kB of any characters.
+    pub fn short_client_id(&self) -> String {
+        plain(&format!("{:.CLIENT_ID_CHARACTERS_MAX$}", self.client_id.as_str()))
+    }
+
     /// Encodes the response.
     pub fn answer<T: Encodable>(&self, api: Api, body: &T) -> Result<Response, EncodeError> {
         Response::encode(api, self.version, self.correlation_id, body)
@@ -157,28 +166,5 @@ impl Lifetime {
     pub fn ended(&self) -> impl Future<Output = ()> + use<> {
         let mut alive = self.0.subscribe();
         async move { _ = alive.changed().await }
-    }
-}
-
-/// The name that the Java client gives in ApiVersions (KIP-511).
-const JAVA_CLIENT: &str = "apache-kafka-java";
-
-/// What a connection has said about its client library. Clones share it.
-#[derive(Clone, Debug, Default)]
-pub struct Software {
-    is_java: Arc<AtomicBool>,
-}
-
-impl Software {
-    /// Takes note of the name in a request. Versions before 3 have none.
-    pub fn note(&self, request: &ApiVersionsRequest) {
-        if request.client_software_name.as_str() == JAVA_CLIENT {
-            self.is_java.store(true, Ordering::Relaxed);
-        }
-    }
-
-    /// Whether the client has introduced itself as Apache Kafka's Java client.
-    pub fn is_java(&self) -> bool {
-        self.is_java.load(Ordering::Relaxed)
     }
 }

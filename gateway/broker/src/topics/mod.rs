@@ -4,6 +4,9 @@ mod alter;
 mod awaited;
 mod create;
 pub mod install;
+mod misled;
+
+pub use misled::MisledClients;
 
 use crate::settings::Settings;
 use std::sync::Arc;
@@ -24,6 +27,8 @@ pub struct Topics {
     pub settings: Arc<Settings>,
     /// Whether `min.insync.replicas` has an effect yet.
     pub copy_rule: waybill_node::siblings::CopyRule,
+    /// The clients that have seen a placeholder, and may choose partitions by it.
+    pub misled: MisledClients,
 }
 
 /// Clamps a client's time-out for topic changes to between one second and two minutes.

@@ -13,6 +13,10 @@
 //! If both the client and the node allow automatic creation, an unknown topic is *awaited*: it appears as an empty
 //! topic. It is not created yet, because consumers and producers send the same Metadata request. The first Produce
 //! request creates it, unless its name is the full name of a partner's topic.
+//!
+//! Writes under such a name wait for the grant, and a producer would meanwhile give all keys to the placeholder's one
+//! partition. So a client that can wait for the real partitions gets `LEADER_NOT_AVAILABLE` instead, as it does from
+//! Kafka while a topic is being created. [`MisledClients`](waybill_broker::topics::MisledClients) watches the others.
 
 use crate::api::together::once;
 use crate::api::{brokers, operations};
@@ -32,7 +36,7 @@ use waybill_ledger::organisation::{AclOperation, Registration};
 use waybill_node::health::{InSync, Monitor};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::listener::Address;
-use waybill_node::names::NamedTopic;
+use waybill_node::names::{NamedTopic, UnresolvedName, Use};
 use waybill_node::policy::{self, NewTopic, by_hand, placement};
 use waybill_protocol::error::codes::ANY_VERSION;
 use waybill_protocol::error::{Failure, Refusal};
@@ -60,30 +64,44 @@ pub async fn handle(
     let gateways = Gateways::now(ledgers, context);
     let in_sync = health.in_sync();
     let asks_operations = request.include_topic_authorized_operations && context.version >= TOPIC_OPERATIONS_SINCE;
-    let describe = |topic: &Authorised<NamedTopic>| {
+    let describe = |topic: &Authorised<NamedTopic>, is_named| {
+        topics.misled.note_shown(context, topic, is_named);
         let operations = if asks_operations { operations::on_topic(session, topic) } else { operations::NOT_ASKED };
         described(ledgers, context, &gateways, &in_sync, topic).with_topic_authorized_operations(operations)
     };
-    let all = || session.topics(AclOperation::Describe).iter().map(describe).collect();
+    let all = || {
+        session.note_listing();
+        session.topics(AclOperation::Describe).iter().map(|topic| describe(topic, false)).collect()
+    };
     let described = match request.topics {
         // A null list means all topics. Version 0 cannot encode null, and uses an empty list instead.
         None => all(),
         Some(wanted) if wanted.is_empty() && context.version == 0 => all(),
         Some(wanted) => {
             let may_create = request.allow_auto_topic_creation && topics.settings.auto_create_topics;
+            let names_several = wanted.len() > 1;
             let mut answers = Vec::with_capacity(wanted.len());
             for topic in once(wanted, |topic| (topic.name.clone().unwrap_or_default(), topic.topic_id)) {
                 answers.push(match (topic.name, topic.topic_id) {
                     (Some(name), id) if id.is_nil() => match named(session, topics, &name, may_create).await {
-                        Ok(topic) => describe(&topic),
-                        Err(failure) => refused(failure.refusal).with_name(Some(name)),
+                        Ok(topic) if may_create && is_withheld(session, &topic) => {
+                            refused(Refusal::NotLeader).with_name(Some(name))
+                        }
+                        Ok(topic) => describe(&topic, true),
+                        Err(failure) => {
+                            // Some clients fail the whole request for one topic, and then read none of the others.
+                            if names_several {
+                                session.note_stopped(&name);
+                            }
+                            refused(failure.refusal).with_name(Some(name))
+                        }
                     },
                     // Some clients send an empty name beside the id.
                     (name, id)
                         if context.version >= BY_ID_SINCE && name.as_ref().is_none_or(|name| name.is_empty()) =>
                     {
                         match session.topic_by_id(id, AclOperation::Describe) {
-                            Ok(topic) => describe(&topic),
+                            Ok(topic) => describe(&topic, true),
                             Err(failure) => refused(failure.refusal).with_topic_id(id),
                         }
                     }
@@ -141,6 +159,15 @@ pub(super) async fn named(
         }
         found => found,
     }
+}
+
+/// Whether a topic is the placeholder of a partner's, and this client should wait for the real partitions.
+fn is_withheld(session: &Session, topic: &NamedTopic) -> bool {
+    let context = &session.context;
+    topic.is_awaited()
+        && context.software.waits_for_partitions(&context.client_id)
+        && session.may_use(topic, AclOperation::Write)
+        && matches!(session.names().find_for(&topic.name, Use::Write), Err(UnresolvedName::NotGranted(_)))
 }
 
 fn refused(refusal: Refusal) -> MetadataResponseTopic {

@@ -94,7 +94,13 @@ pub enum Begun {
 /// A Produce request starts work at once: its batches are checked and queued before this function returns, so a
 /// connection can have several in flight. Every other request does nothing until it is its turn to respond.
 pub async fn begin(broker: &Arc<Broker>, context: Context, request: Request) -> Begun {
-    let session = Session::new(broker.gate.clone(), context, Door::Kafka, request.api().name());
+    let mut session = Session::new(broker.gate.clone(), context, Door::Kafka, request.api().name());
+    if broker.settings.auto_create_topics && needs_deleted_topics(&session.context, &request) {
+        session = session.showing_deleted();
+    }
+    if matches!(request, Request::Fetch(_) | Request::ShareFetch(_)) {
+        session = session.reading();
+    }
     session.count(None, Signal::Requests, 1);
     match request {
         Request::CreateAcls(_) | Request::DeleteAcls(_) => session.count(None, Signal::PermissionChanges, 1),
@@ -106,6 +112,17 @@ pub async fn begin(broker: &Arc<Broker>, context: Context, request: Request) -> 
     }
     let broker = broker.clone();
     Begun::Other(Box::new(move |stop| Box::pin(async move { handle(&broker, &session, request, &stop).await })))
+}
+
+/// Whether this may be the request of a consumer that reads nothing while one of its topics is unknown. On Kafka, its
+/// Metadata request would create the topic again. All other requests see that the topic is gone.
+fn needs_deleted_topics(context: &Context, request: &Request) -> bool {
+    let is_consumers = match request {
+        Request::Metadata(request) => request.allow_auto_topic_creation,
+        Request::Fetch(_) | Request::ListOffsets(_) | Request::OffsetFetch(_) => true,
+        _ => false,
+    };
+    is_consumers && !context.software.outlasts_unknown_topics()
 }
 
 /// Dispatches a request, passing each API the parts of the node that it needs.

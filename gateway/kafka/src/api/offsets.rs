@@ -33,7 +33,7 @@ use waybill_ledger::organisation::{
 };
 use waybill_node::backup_ends;
 use waybill_node::ledgers::Ledgers;
-use waybill_node::names::NamedTopic;
+use waybill_node::names::{NamedTopic, Withdrawal};
 use waybill_protocol::error::Refusal;
 use waybill_protocol::wire::versions::Api;
 use waybill_types::{LedgerId, Offset, TopicId};
@@ -115,13 +115,22 @@ pub async fn commit(
     }
     let topics = request.topics.iter().zip(placed).map(|(topic, placed)| {
         let partitions = placed.into_iter().map(|(index, place)| {
-            let outcome = place.and_then(|place| outcomes.get(place).map_or(Err(Refusal::Internal), refusal_of));
+            let outcome = match place {
+                // The deletion would have removed this offset anyway. Java's classic consumer would retry the commit
+                // for minutes before it rebalances, so a partner could keep it from reading all its other topics.
+                Err(Refusal::UnknownTopicOrPartition) if is_deleted_by_partner(session, &topic.name) => Ok(()),
+                place => place.and_then(|place| outcomes.get(place).map_or(Err(Refusal::Internal), refusal_of)),
+            };
             let code = outcome.err().map_or(0, Refusal::code);
             OffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(code)
         });
         committed_topic(topic).with_partitions(partitions.collect())
     });
     OffsetCommitResponse::default().with_topics(topics.collect())
+}
+
+fn is_deleted_by_partner(session: &Session, name: &str) -> bool {
+    matches!(session.names().withdrawal(name), Some(Withdrawal::Deleted(_)))
 }
 
 fn committed_topic(asked: &OffsetCommitRequestTopic) -> OffsetCommitResponseTopic {

@@ -9,6 +9,7 @@
 //! | `facts` | what the ledgers say about a name |
 //! | this one | topics as clients know them: their names and ids |
 //! | `changes` | binding, reserving and awaiting names |
+//! | `withdrawn` | bound names whose topic is deleted, revoked or declined |
 //! | `naming` | names on a running node, and the errors that clients get |
 //! | `pauses` | the names whose binding is paused after a failure |
 //! | [`upkeep`] | prefixes, the switch to rules 0.4, and what operators are told |
@@ -21,11 +22,13 @@ mod naming;
 mod pauses;
 mod rules;
 pub mod upkeep;
+mod withdrawn;
 
 pub(crate) use changes::reserve_granted;
 pub(crate) use naming::alter;
 pub use naming::{Naming, QUOTED_MAX};
 pub use rules::{Use, is_own_state};
+pub use withdrawn::Withdrawal;
 
 use dashmap::DashMap;
 use facts::Found;
@@ -189,6 +192,7 @@ pub struct Names<'a> {
     plain: &'a PlainNames,
     now_ms: u64,
     shown_ids: &'a ShownIds,
+    shows_deleted: bool,
 }
 
 /// Maps the ids that clients were given to the topics' real ids. It is only a cache, which saves a Fetch a search for
@@ -224,7 +228,7 @@ impl<'a> Names<'a> {
         now_ms: u64,
         shown_ids: &'a ShownIds,
     ) -> Self {
-        Names { system, organisation, org, plain, now_ms, shown_ids }
+        Names { system, organisation, org, plain, now_ms, shown_ids, shows_deleted: false }
     }
 
     /// Resolves a name, for anything but a write.
@@ -265,6 +269,11 @@ impl<'a> Names<'a> {
             }
             (Meaning::Taken, _, Some(meant)) if !is_bound && wanted == Use::Write => {
                 Err(UnresolvedName::NotGranted(meant.owner))
+            }
+            (Meaning::Taken, None, _)
+                if is_bound && self.shows_deleted && wanted != Use::Write && self.was_deleted(target.as_ref()) =>
+            {
+                Ok((Arc::new(self.in_place_of_deleted(name)), By::Awaiting))
             }
             _ => {
                 let awaited = target.as_ref().and_then(NameTarget::awaited).ok_or(UnresolvedName::Unknown)?;

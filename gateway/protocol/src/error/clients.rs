@@ -156,6 +156,7 @@ const HANDLERS: &[Handler] = &[
             Refusal::InvalidTopic,
             Refusal::TopicDenied,
             Refusal::ClusterDenied,
+            Refusal::NotLeader,
             Refusal::QuorumUnavailable,
             Refusal::RequestTimedOut,
         ],

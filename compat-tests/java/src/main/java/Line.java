@@ -26,7 +26,8 @@ record Line(
 
     /** The record to send, to the partition and with the timestamp of this line. */
     ProducerRecord<byte[], byte[]> toRecord(String topic) {
-        ProducerRecord<byte[], byte[]> record = new ProducerRecord<>(topic, partition, timestamp, key, value);
+        Integer chosen = partition < 0 ? null : partition;
+        ProducerRecord<byte[], byte[]> record = new ProducerRecord<>(topic, chosen, timestamp, key, value);
         for (Header header : headers) {
             record.headers().add(new RecordHeader(header.name(), header.value()));
         }

@@ -263,6 +263,13 @@ pub(super) async fn writable(
             && let Ok(awaited) = session.topic_by_name_or_id(name, id, AclOperation::Describe)
         {
             placeholders.note_refused_write(awaited.name.clone());
+            // A command chooses partitions only once it may write.
+            if session.follows_leaders() {
+                topics.misled.note_refused(&session.context, &awaited.name, awaited.is_awaited().then_some(&awaited));
+            }
+        } else if failure.refusal == Refusal::UnknownTopicOrPartition {
+            // The client may have been shown an empty topic in place of a deleted one.
+            topics.misled.note_refused(&session.context, name, None);
         }
     })?;
     // The producer may still have the metadata of the awaited topic, with a single partition. This error makes it
@@ -300,7 +307,7 @@ async fn take(
     arrived: ArrivedBatch<'_>,
     start: &mut Start,
 ) -> Result<Box<QueuedBatch>, Refused> {
-    let ProducePath { exchange, schemas, .. } = *path;
+    let ProducePath { topics, exchange, schemas, .. } = *path;
     let ArrivedBatch { topic, partition, data, acks, arrived_at } = arrived;
     let context = &session.context;
     let org = &exchange.ledgers.org;
@@ -365,6 +372,7 @@ async fn take(
     }
     let mut room = exchange.room_for_batch(canonical.facts().size_bytes).await?;
     let canonical = admission.admit(canonical).await?;
+    topics.misled.check(session, &exchange.ledgers, topic, data.index, &canonical, acks != 0).await?;
     if canonical.facts().size_bytes > facts.size_bytes {
         drop(room);
         room = exchange.room_for_batch(canonical.facts().size_bytes).await?;
