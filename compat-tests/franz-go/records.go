@@ -44,16 +44,6 @@ func areByKey(records []record) bool {
 	return len(records) > 0 && records[0].Partition < 0
 }
 
-// areByKey says whether the records leave their partitions to the client. Their topic may not be there yet.
-func areByKey(records []record) bool {
-	return len(records) > 0 && records[0].Partition < 0
-}
-
-// areByKey says whether the records leave their partitions to the client. Their topic may not be there yet.
-func areByKey(records []record) bool {
-	return len(records) > 0 && records[0].Partition < 0
-}
-
 func readRecords(path string) ([]record, error) {
 	file, err := os.Open(path)
 	if err != nil {

@@ -41,7 +41,13 @@ fn a_commit_for_a_partners_deleted_topic_holds_up_no_rebalance() {
     let name = "gone-committed";
     let java = &mut introduced(globex(), "apache-kafka-java");
     let mut owner = read_once(java, name, name);
+    let ids = [name, "acme.gone-committed"].map(|name| described(java, name).topic_id);
     delete(&mut owner, java, name, name);
+    for id in ids {
+        let mut by_id = commit_request(name, "", 1);
+        by_id.topics[0].topic_id = id;
+        assert_eq!(java.ask(10, &by_id).topics[0].partitions[0].error_code, 0);
+    }
     let mut commit = |topic| java.ask(8, &commit_request(name, topic, 1)).topics[0].partitions[0].error_code;
     assert_eq!(commit(name), 0);
     assert_eq!(commit("gone-never"), code::UNKNOWN_TOPIC_OR_PARTITION);

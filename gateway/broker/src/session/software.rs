@@ -48,7 +48,7 @@ impl Software {
             Some(Library::Librdkafka | Library::KafkaPython) => true,
             // Its consumer would not join its group before the grant, and so could skip the first records.
             Some(Library::FranzGo) => false,
-            // aiokafka gives no name. The consumers of KafkaJS, sarama and kafka-go fail after the error.
+            // aiokafka gives no name. KafkaJS, sarama and kafka-go pass the error on to a consumer's application.
             None => client_id.starts_with("aiokafka-producer-"),
         }
     }

@@ -116,9 +116,9 @@ pub async fn commit(
     let topics = request.topics.iter().zip(placed).map(|(topic, placed)| {
         let partitions = placed.into_iter().map(|(index, place)| {
             let outcome = match place {
-                // The deletion would have removed this offset anyway. Java's classic consumer would retry the commit
-                // for minutes before it rebalances, so a partner could keep it from reading all its other topics.
-                Err(Refusal::UnknownTopicOrPartition) if is_deleted_by_partner(session, &topic.name) => Ok(()),
+                // The deletion would have removed this offset anyway. Java's consumer would retry the commit for
+                // minutes before it rebalances, so a partner could keep it from reading other partners' topics.
+                Err(refusal) if is_deleted_by_partner(session, topic, refusal) => Ok(()),
                 place => place.and_then(|place| outcomes.get(place).map_or(Err(Refusal::Internal), refusal_of)),
             };
             let code = outcome.err().map_or(0, Refusal::code);
@@ -129,8 +129,14 @@ pub async fn commit(
     OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-fn is_deleted_by_partner(session: &Session, name: &str) -> bool {
-    matches!(session.names().withdrawal(name), Some(Withdrawal::Deleted(_)))
+fn is_deleted_by_partner(session: &Session, topic: &OffsetCommitRequestTopic, refusal: Refusal) -> bool {
+    match refusal {
+        Refusal::UnknownTopicOrPartition => {
+            matches!(session.names().withdrawal(&topic.name), Some(Withdrawal::Deleted(_)))
+        }
+        Refusal::UnknownTopicId => session.names().is_deleted_by_partner(TopicId(topic.topic_id.into_bytes())),
+        _ => false,
+    }
 }
 
 fn committed_topic(asked: &OffsetCommitRequestTopic) -> OffsetCommitResponseTopic {

@@ -1,8 +1,8 @@
 //! Tells why a name no longer leads to the partner's topic to which it is bound, and shows a deleted one as empty.
 //!
 //! Kafka creates a deleted topic again as soon as a consumer asks for it, and some consumers read nothing else until
-//! then. We cannot create a partner's topic, so those consumers get a placeholder. It is derived from the binding, which
-//! stays as it is, so no write can create a topic of ours under the name.
+//! then. We cannot create a partner's topic, so those consumers get a placeholder. It is derived from the binding,
+//! which stays as it is, so no write can create a topic of ours under the name.
 
 use super::facts::Found;
 use super::rules::{Sharing, Use};
@@ -39,6 +39,13 @@ impl Names<'_> {
             Sharing::Declined => Some(Withdrawal::Declined(topic)),
             Sharing::Unaccepted | Sharing::Shared { .. } => None,
         }
+    }
+
+    /// Whether clients were given this id for a partner's topic that has been deleted since. An id other than the
+    /// topic's own is recognised only if this gateway has shown or resolved it since its start.
+    pub fn is_deleted_by_partner(&self, shown: TopicId) -> bool {
+        let id = self.shown_ids.real(shown).unwrap_or(shown);
+        self.system.is_deleted(id) && self.system.owner_of(id).is_some_and(|owner| owner != self.org)
     }
 
     /// Whether the missing topic of a binding has been deleted. A node that is behind may only not know it yet, and an
