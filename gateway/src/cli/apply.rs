@@ -49,6 +49,9 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
         return out.show(&current.declaration, || text.trim_end());
     };
 
+    if let Some(file) = file {
+        wanted.check_own_names(&current).map_err(|error| CliError::file(file, error.to_string()))?;
+    }
     let plan =
         Plan::new(&wanted, &current, prune).map_err(|error| CliError::Usage(format!("the node's state: {error}")))?;
     let digest = confirm::Plan::from(plan.digest(&current.organisation));
@@ -70,6 +73,7 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
         "not_done": plan.refused,
         "waiting": plan.waiting,
         "unpruned": plan.unpruned,
+        "without_effect": plan.without_effect,
     }));
     let failed = if dry_run {
         plan.stages.iter().flatten().for_each(|step| tell(step, out));
@@ -81,6 +85,7 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     };
 
     plan.refused.iter().for_each(|line| complain(&format!("NOT DONE, {line}")));
+    plan.without_effect.iter().for_each(|line| complain(line));
     plan.waiting.iter().for_each(|line| remark(line));
     if plan.unpruned > 0 {
         remark(&format!(

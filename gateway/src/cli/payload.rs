@@ -2,6 +2,7 @@
 
 mod by_key;
 mod last_preview;
+mod lost;
 
 use super::client::{Preferred, fetch_report, send};
 use super::confirm::AsShown;
@@ -9,7 +10,6 @@ use super::find::ByKeyArguments;
 use super::{CliError, NodeArguments, Output, runtime};
 use clap::Subcommand;
 use waybill_admin::operations::erasures::{Erasing, ListErasures};
-use waybill_admin::operations::losses::{GivingUp, ListLosses};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum PayloadCommand {
@@ -18,22 +18,7 @@ pub(super) enum PayloadCommand {
     Erase(Box<EraseArguments>),
     /// List the batches that this organisation has sent or received, and lost, or give them up so that consumers skip
     /// them.
-    Lost(LostArguments),
-}
-
-#[derive(Debug, clap::Args)]
-pub(super) struct LostArguments {
-    /// Give up the lost batches of a topic. Your own are erased, so a backup that turns up later cannot bring them
-    /// back.
-    #[arg(long, requires = "topic")]
-    skip: bool,
-    /// The topic, for --skip.
-    topic: Option<String>,
-    /// Also give up those that a partner may still have.
-    #[arg(long, requires = "skip")]
-    without_partners: bool,
-    #[command(flatten)]
-    node: NodeArguments,
+    Lost(lost::Arguments),
 }
 
 #[derive(Debug, clap::Args)]
@@ -66,21 +51,8 @@ pub(super) struct EraseArguments {
 pub(super) fn run(command: PayloadCommand, out: &Output) -> Result<(), CliError> {
     match command {
         PayloadCommand::Erase(arguments) => erase(*arguments, out),
-        PayloadCommand::Lost(arguments) => lost(arguments, out),
+        PayloadCommand::Lost(arguments) => runtime()?.block_on(lost::run(arguments, out)),
     }
-}
-
-fn lost(LostArguments { skip, topic, without_partners, node }: LostArguments, out: &Output) -> Result<(), CliError> {
-    if topic.is_some() && !skip {
-        return Err(CliError::usage("a topic is only for --skip. To list what is lost in all topics, leave it out"));
-    }
-    let address = node.address(Preferred::Trader)?.telling(out);
-    let runtime = runtime()?;
-    let Some(topic) = topic else {
-        return out.document(runtime.block_on(fetch_report(&address, &ListLosses { format: out.format() }))?);
-    };
-    let command = GivingUp { topic, without_partners };
-    out.say(format_args!("{}", runtime.block_on(send(&address, &command))?.trim_end()))
 }
 
 fn erase(arguments: EraseArguments, out: &Output) -> Result<(), CliError> {

@@ -1,6 +1,7 @@
 //! This module serves `waybill alerts`: it decides who sees an alert, lists alerts, and marks one as expected.
 
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request};
+use crate::missing_evidence::MissingEvidence;
 use crate::reply::{Refused, Reply, text, typed};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -95,6 +96,13 @@ pub(super) fn count_open(broker: &Broker, session: &Session) -> BTreeMap<String,
 
 /// Lists the alerts, oldest first, so that the newest is at the bottom of the terminal.
 pub(super) async fn list(call: Call) -> Reply {
+    // A node that is cut off from our other nodes still shows what it has, since the operator needs that most then.
+    let is_behind = call.ledgers().organisation_loaded().await.is_err();
+    let warning = "most of our nodes do not answer, so the newest alerts may be missing";
+    Ok(MissingEvidence(Vec::from_iter(is_behind.then(|| warning.to_owned()))).attach(listed(&call)?))
+}
+
+fn listed(call: &Call) -> Reply {
     let broker = &call.broker;
     let mut alerts = broker.alerts.list();
     let names = broker.naming.names();

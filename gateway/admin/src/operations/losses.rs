@@ -65,24 +65,35 @@ pub enum GivingUpError {
     NotGivenUp(#[from] GiveUpError),
 }
 
-#[derive(Serialize)]
-struct Lost {
-    topic: String,
-    partition: u32,
-    first: i64,
-    last: i64,
-    batches: u64,
+/// A run of missing batches, as a row of the list.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Lost {
+    /// The name of a topic of ours, or the full name of a partner's.
+    pub topic: String,
+    /// The partition.
+    pub partition: u32,
+    /// The first missing offset.
+    pub first: i64,
+    /// The last missing offset.
+    pub last: i64,
+    /// How many batches are missing.
+    pub batches: u64,
     /// Whether we received the batches from a partner, rather than sent them.
-    received: bool,
-    state: State,
+    #[serde(default)]
+    pub received: bool,
+    /// Whether they may come back.
+    pub state: State,
 }
 
 /// The state of missing batches, with the same names as in the metric `waybill_missing_batches`.
-#[derive(Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-enum State {
+pub enum State {
+    /// No node of ours has them, and no partner.
     Lost,
+    /// A partner that is offline may have them.
     AtPartners,
+    /// They wait for a store, or for another of our nodes.
     Awaited,
 }
 
@@ -178,7 +189,8 @@ fn reconciler(broker: &Broker) -> Result<&Reconciler, GivingUpError> {
     broker.reconciler.as_deref().ok_or(GivingUpError::NoPayloads)
 }
 
-fn as_text(lost: &[Lost], is_complete: bool) -> String {
+/// Lays the list out as a table. `is_complete` says whether the node has checked all its stores.
+pub fn as_text(lost: &[Lost], is_complete: bool) -> String {
     if lost.is_empty() {
         return if is_complete { "nothing is lost\n" } else { "no loss is known yet\n" }.into();
     }

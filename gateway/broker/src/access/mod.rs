@@ -132,7 +132,8 @@ impl Session {
     pub fn new(gate: Arc<Gate>, context: Context, door: Door, request: impl Into<Cow<'static, str>>) -> Self {
         let acls = Acls::of(gate.clone(), &context.principal, context.address.ip());
         let trail = Trail::new(door, request.into());
-        let session = Session { context, gate, acls, trail, typed_names: None, is_reading: false, shows_deleted: false };
+        let session =
+            Session { context, gate, acls, trail, typed_names: None, is_reading: false, shows_deleted: false };
         session.note_request();
         session
     }

@@ -95,3 +95,14 @@ fn a_partner_is_over_its_budget_until_that_is_raised_and_again_when_it_is_used_u
         }
     });
 }
+
+#[test]
+fn a_node_without_its_siblings_warns_that_it_may_lack_alerts() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.grow_to_three("acme");
+        assert_eq!(sim.try_waybill("acme", "alerts").stderr, "");
+        sim.machines_of("acme").into_iter().filter(|name| *name != "acme").for_each(|name| sim.kill(name));
+        assert_has(&sim.try_waybill("acme", "alerts --json").stderr, &["the newest alerts may be missing"]);
+    });
+}

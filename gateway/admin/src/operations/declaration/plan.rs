@@ -1,8 +1,8 @@
 //! Plans the steps that take a node from its current state to the state that a file declares.
 
-use super::Step;
 use super::state::Current;
 use super::wanted::{DeclarationError, Wanted};
+use super::{Step, TopicEntry};
 use crate::operations::access::describe;
 use crate::operations::feeds::FeedCommand;
 use crate::operations::partners::PartnerCommand;
@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use waybill_ledger::organisation::partners::Limit;
 use waybill_ledger::organisation::{QuotaChange, QuotaEntity, QuotaKey};
 use waybill_node::feeds::Expectation;
+use waybill_node::policy::settings::{MIN_INSYNC, no_effect};
 use waybill_types::access::{Grant, TopicPattern};
 use waybill_types::digest::Hasher;
 use waybill_types::{Digest, OrgId};
@@ -29,6 +30,8 @@ pub struct Plan {
     pub waiting: Vec<String>,
     /// The parts of the file that cannot be applied as they are written, in words.
     pub refused: Vec<String>,
+    /// The settings that the steps give to topics although they change nothing, in words.
+    pub without_effect: Vec<String>,
     /// The number of things that are not in the file, and that pruning would remove.
     pub unpruned: usize,
     /// The number of changes that are there only because of pruning.
@@ -176,6 +179,7 @@ impl Planner<'_> {
 
     fn topics(&mut self) {
         for (name, topic) in &self.wanted.topics {
+            self.note_without_effect(topic);
             let Some(before) = self.now.topics.get(name).cloned() else {
                 self.add(Stage::Topics, Step::CreateTopic(topic.clone()));
                 continue;
@@ -186,6 +190,19 @@ impl Planner<'_> {
             for (setting, value) in topic.settings.iter().filter(|(it, value)| before.settings.get(*it) != Some(value))
             {
                 self.add(Stage::Topics, Step::Configure(name.clone(), setting.clone(), value.clone()));
+            }
+        }
+    }
+
+    fn note_without_effect(&mut self, topic: &TopicEntry) {
+        let before = self.now.topics.get(&topic.name).map(|before| before.settings.clone()).unwrap_or_default();
+        let mut after = before.clone();
+        after.extend(topic.settings.clone());
+        let after = Vec::from_iter(after);
+        for (setting, _) in topic.settings.iter().filter(|(setting, value)| before.get(*setting) != Some(value)) {
+            // The node marks a new `min.insync.replicas` as meant, which these settings do not show yet.
+            if let Some(why) = no_effect(&after, setting).filter(|_| setting != MIN_INSYNC) {
+                self.plan.without_effect.push(format!("{setting} has no effect on topic {}. {why}", topic.name));
             }
         }
     }

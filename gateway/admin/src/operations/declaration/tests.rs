@@ -185,3 +185,25 @@ fn mistakes_say_where_they_are() {
         assert!(error.contains(words), "{error}");
     }
 }
+
+#[test]
+fn a_grant_that_would_miss_our_topic_by_its_full_name_is_refused() {
+    let current = Current { organisation: "acme".into(), ..having(file(json!({ "topic": [{ "name": "orders" }] }))) };
+    let check = |topics: &str, new_topic: &str| {
+        let wanted = json!({ "topic": [{ "name": new_topic }], "grant": [{ "topics": topics, "access": "read" }] });
+        Wanted::of(&file(wanted)).unwrap().check_own_names(&current).map_err(|error| error.to_string())
+    };
+    assert!(check("acme.orders", "stock").unwrap_err().ends_with("write orders for acme.orders"));
+    assert!(check("acme.st*", "stock").unwrap_err().ends_with("write st* for acme.st*"));
+    assert_eq!(check("acme.orders", "acme.orders"), Ok(()));
+    assert_eq!(check("acme.later", "stock"), Ok(()));
+}
+
+#[test]
+fn a_setting_without_effect_is_named_when_it_is_set() {
+    let settings = json!({ "segment.ms": 600_000, "retention.ms": 5, "min.insync.replicas": 3 });
+    let wanted = file(json!({ "topic": [{ "name": "orders", "settings": settings }] }));
+    let noted = steps(&wanted, &having(Declaration::default()), false).1.without_effect;
+    assert!(matches!(&noted[..], [only] if only.starts_with("segment.ms has no effect on topic orders")), "{noted:?}");
+    assert!(steps(&wanted, &having(wanted.clone()), false).1.without_effect.is_empty());
+}

@@ -2,7 +2,7 @@
 //!
 //! Everything that can be checked without a node is checked here, before anything is changed.
 
-use super::{Access, AclEntry, Budget, Declaration, FeedEntry, GrantEntry, QuotaEntry, TopicEntry, size};
+use super::{Access, AclEntry, Budget, Current, Declaration, FeedEntry, GrantEntry, QuotaEntry, TopicEntry, size};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use waybill_ledger::organisation::partners::Limit;
@@ -73,6 +73,27 @@ impl Wanted {
         }
         wanted.check_prefixes().map_err(at(String::new()))?;
         Ok(wanted)
+    }
+
+    /// Refuses a grant or denial that names our topics in full, and so would cover none of them. The owner's name is not
+    /// simply dropped, because `acme.*` would then grant every topic by a file that used to grant none.
+    pub fn check_own_names(&self, current: &Current) -> Result<(), DeclarationError> {
+        let owner = format!("{}.", current.organisation);
+        let existing = current.declaration.topic.iter().map(|topic| &topic.name);
+        let ours = Vec::from_iter(existing.chain(self.topics.keys()));
+        let covers_any = |topics: &TopicPattern| ours.iter().any(|name| topics.matches(name));
+        for topics in self.grants.keys().map(|grant| &grant.topics) {
+            let written = topics.to_string();
+            if let Some(short) = written.strip_prefix(&owner)
+                && !covers_any(topics)
+                && covers_any(&TopicPattern::from(short))
+            {
+                let what =
+                    format!("a grant names our topics without \"{owner}\" in front: write {short} for {written}");
+                return Err(DeclarationError { place: String::new(), what });
+            }
+        }
+        Ok(())
     }
 
     /// Refuses a prefix that also covers another partner's topics. For globex, `{partner}*` would also grant the topics

@@ -78,3 +78,22 @@ fn a_recovery_and_a_removal_end_their_previews_with_their_commands() {
         assert_has(&sim.waybill("acme", &printed_command(&preview, "acme")), &["globex leaves"]);
     });
 }
+
+#[test]
+fn giving_up_spares_the_batches_that_were_lost_after_the_list() {
+    scenario(|sim| {
+        sim.found("acme");
+        sim.create("acme", "notes", &[]);
+        let lose = |sim: &mut Sim, record| {
+            sim.send("acme", "notes", record);
+            sim.stop("acme");
+            sim.delete("acme", "data/outbox");
+            sim.start(&["acme"]);
+            printed_command(&sim.waybill("acme", "payload lost"), "acme")
+        };
+        let earlier = lose(sim, "a=1");
+        let later = lose(sim, "b=2");
+        sim.refuses("acme", &earlier, "nothing is given up");
+        assert_has(&sim.waybill("acme", &later), &["2 lost batches"]);
+    });
+}
