@@ -70,7 +70,7 @@ pub enum GivingUpError {
 pub struct Lost {
     /// The name of a topic of ours, or the full name of a partner's.
     pub topic: String,
-    /// The partition.
+    /// The index of the partition.
     pub partition: u32,
     /// The first missing offset.
     pub first: i64,

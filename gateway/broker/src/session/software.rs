@@ -46,7 +46,7 @@ impl Software {
             // A consumer's `partitionsFor` would time out, so one that has its default id is spared.
             Some(Library::Java) => !client_id.starts_with("consumer-"),
             Some(Library::Librdkafka | Library::KafkaPython) => true,
-            // Its consumer would not join its group before the grant, and so could skip the first records.
+            // A consumer of franz-go would not join its group before the grant, and so could skip the first records.
             Some(Library::FranzGo) => false,
             // aiokafka gives no name. KafkaJS, sarama and kafka-go pass the error on to a consumer's application.
             None => client_id.starts_with("aiokafka-producer-"),

@@ -15,11 +15,11 @@ use waybill_types::TopicId;
 /// Why clients can no longer read the partner's topic to which a name is bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Withdrawal {
-    /// Its owner has deleted it.
+    /// The owner has deleted the topic.
     Deleted(FullName),
-    /// Its owner no longer lets us read it.
+    /// The owner no longer lets us read the topic.
     Revoked(FullName),
-    /// We have declined it.
+    /// We have declined the topic.
     Declined(FullName),
 }
 

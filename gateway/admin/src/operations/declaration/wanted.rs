@@ -75,8 +75,8 @@ impl Wanted {
         Ok(wanted)
     }
 
-    /// Refuses a grant or denial that names our topics in full, and so would cover none of them. The owner's name is not
-    /// simply dropped, because `acme.*` would then grant every topic by a file that used to grant none.
+    /// Refuses a grant or denial that names our topics in full, and so would cover none of them. The owner's name is
+    /// not simply dropped, because `acme.*` would then grant every topic by a file that used to grant none.
     pub fn check_own_names(&self, current: &Current) -> Result<(), DeclarationError> {
         let owner = format!("{}.", current.organisation);
         let existing = current.declaration.topic.iter().map(|topic| &topic.name);
