@@ -28,6 +28,8 @@ pub fn keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert(cli
     let topic = format!("{}-keys-repartition", client.name);
     let name = format!("acme.{topic}");
     create_topic(acme, &topic, 4, &[]).expect("a new topic");
+    // kafka-go writes only under a name that is listed, and the full name is listed only if the plain one is taken.
+    create_topic(globex, &topic, 1, &[]).expect("a topic of its own");
     thread::scope(|scope| {
         scope.spawn(|| produce_by_key(client, globex, &name));
         let asking = metadata_request(&name).with_allow_auto_topic_creation(false);

@@ -5,6 +5,7 @@ use crate::http::ask;
 use crate::network::{globex, network};
 use crate::permissions::remove;
 use crate::requests::*;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{DeleteTopicsRequest, MetadataRequest};
 use waybill_test_wire::Client;
 
@@ -37,7 +38,7 @@ fn a_partners_deleted_topic_is_empty_for_consumers_that_need_it_and_takes_no_wri
 }
 
 #[test]
-fn a_commit_for_a_partners_deleted_topic_holds_up_no_rebalance() {
+fn a_partners_deleted_topic_holds_up_neither_javas_rebalance_nor_its_metadata() {
     let name = "gone-committed";
     let java = &mut introduced(globex(), "apache-kafka-java");
     let mut owner = read_once(java, name, name);
@@ -47,6 +48,9 @@ fn a_commit_for_a_partners_deleted_topic_holds_up_no_rebalance() {
         let mut by_id = commit_request(name, "", 1);
         by_id.topics[0].topic_id = id;
         assert_eq!(java.ask(10, &by_id).topics[0].partitions[0].error_code, 0);
+        let asked = MetadataRequestTopic::default().with_name(None).with_topic_id(id);
+        let shown = &java.ask(12, &MetadataRequest::default().with_topics(Some(vec![asked]))).topics[0];
+        assert_eq!((shown.error_code, shown.name.is_some()), (code::UNKNOWN_TOPIC_ID, true), "Java throws on null");
     }
     let mut commit = |topic| java.ask(8, &commit_request(name, topic, 1)).topics[0].partitions[0].error_code;
     assert_eq!(commit(name), 0);

@@ -102,7 +102,11 @@ pub async fn handle(
                     {
                         match session.topic_by_id(id, AclOperation::Describe) {
                             Ok(topic) => describe(&topic, true),
-                            Err(failure) => refused(failure.refusal).with_topic_id(id),
+                            // Kafka sends a null name. Java's consumer throws on that and never asks for metadata
+                            // again, so after one partner's topic has gone, its pattern would find no new one.
+                            Err(failure) => refused(failure.refusal)
+                                .with_topic_id(id)
+                                .with_name(context.software.is_java().then(TopicName::default)),
                         }
                     }
                     (name, id) => {
