@@ -83,6 +83,19 @@ fn a_producer_that_still_has_the_placeholder_of_a_topic_created_by_hand_must_ref
     assert!(!has_alert(network().acme.http, refreshed));
 }
 
+/// kafka-go's writer gives only its first record to the placeholder, and the others may overtake it.
+#[test]
+fn a_write_to_a_further_partition_does_not_clear_a_producers_earlier_records() {
+    let name = "keys-overtaken";
+    let client = &mut Client::connect(acme()).with_client_id(name);
+    client.ask(12, &metadata_request(name));
+    acme_with(creatable(name).with_num_partitions(2));
+    let later = client.ask(9, &produce_request(name, 1, batch(&["later"])));
+    assert_eq!(later.responses[0].partition_responses[0].error_code, 0);
+    append(client, name, batch(&["earlier"]));
+    eventually("the alert", || has_alert(network().acme.http, name));
+}
+
 fn has_alert(port: SocketAddr, name: &str) -> bool {
     let alerts = ask(port, "GET /v1/alerts?format=json", "").body;
     alerts.lines().any(|alert| alert.contains("keys-misplaced") && alert.contains(name))

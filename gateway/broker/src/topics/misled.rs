@@ -48,19 +48,19 @@ struct View {
     was_named: bool,
     /// Whether the client has been shown the real topic since, or told to ask for it.
     is_corrected: bool,
-    /// When a write of the client was last refused. Its records still have the placeholder's partitions.
-    refused_at: Option<Instant>,
+    /// When the client last may have had records queued for the placeholder's partitions, as after a refused write.
+    queued_at: Option<Instant>,
     heard_at: Instant,
 }
 
 impl View {
     fn new(placeholder: &NamedTopic) -> Self {
         let partitions = placeholder.topic.partitions.len();
-        View { partitions, was_named: false, is_corrected: false, refused_at: None, heard_at: Instant::now() }
+        View { partitions, was_named: false, is_corrected: false, queued_at: None, heard_at: Instant::now() }
     }
 
     fn has_queued(&self) -> bool {
-        self.refused_at.is_some_and(|at| at.elapsed() < RETRIED_WITHIN)
+        self.queued_at.is_some_and(|at| at.elapsed() < RETRIED_WITHIN)
     }
 }
 
@@ -89,7 +89,7 @@ impl MisledClients {
             None => views.find(context, name),
         };
         if let Some(view) = view {
-            view.refused_at = Some(Instant::now());
+            view.queued_at = Some(Instant::now());
         }
     }
 
@@ -114,7 +114,7 @@ impl MisledClients {
         let Some(view) = views.find(context, &topic.name) else { return Ok(()) };
         if !view.is_corrected && is_retried {
             view.is_corrected = true;
-            view.refused_at = Some(Instant::now());
+            view.queued_at = Some(Instant::now());
             return Err(Failure::new(Refusal::NotLeader, "the topic now exists, and has other partitions"));
         }
         let finding = Finding { topic: Some(topic.topic.id), ..Finding::failed(Check::KeysMisplaced, Subject::Topic) }
@@ -134,8 +134,12 @@ impl MisledClients {
         let mut views = self.0.lock();
         let Some(view) = views.find(context, &topic.name) else { return false };
         let is_of_placeholder = usize::try_from(index).is_ok_and(|index| index < view.partitions);
-        let knows_topic = view.is_corrected || !is_of_placeholder;
-        if view.partitions == topic.topic.partitions.len() || knows_topic && !view.has_queued() {
+        if !is_of_placeholder && !view.is_corrected {
+            // The client has learnt the partitions elsewhere, but its earlier records may still be on their way.
+            view.is_corrected = true;
+            view.queued_at = Some(Instant::now());
+        }
+        if view.partitions == topic.topic.partitions.len() || view.is_corrected && !view.has_queued() {
             views.forget(context, &topic.name);
             return false;
         }
