@@ -165,7 +165,8 @@ impl Place {
         };
         let keys = match &configs[..] {
             [] => {
-                let files = if is_dir { key_file::keys_in(&path).map_err(failed(&path))? } else { vec![path.clone()] };
+                let files =
+                    if is_dir { key_file::all_keys_in(&path).map_err(failed(&path))? } else { vec![path.clone()] };
                 let timeout_ms = env::var("WAYBILL_KEY_TIMEOUT_MS").ok().and_then(|text| text.trim().parse().ok());
                 KeyFiles { files, timeout_ms: timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT), absent_root: None }
             }

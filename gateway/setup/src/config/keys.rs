@@ -70,7 +70,7 @@ impl KeyFiles {
         let absent_root = root.take_if(|root| !root.exists());
         for dir in path("keys", "keys").into_iter().chain(root) {
             let failed = |error| Mistakes::one(config, None, format!("{}: {error}", dir.display()));
-            files.extend(key_file::keys_in(&dir).map_err(failed)?);
+            files.extend(key_file::all_keys_in(&dir).map_err(failed)?);
         }
         files.extend([KEYSTORE, KEY, ISSUER].into_iter().filter_map(|setting| path(setting, "")));
         files.extend(singles.iter().filter_map(|setting| path(setting, "")));

@@ -89,16 +89,23 @@ pub fn is_of_root(path: &Path) -> bool {
 }
 
 /// Lists the key files of a node or a root in `dir` and in its subdirectories, where a node keeps its previous and
-/// future keys.
+/// future keys. It skips a subdirectory that cannot be listed, since this process could not load keys from it anyway.
 pub fn keys_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    list_keys(dir, |subdirectory| Ok(entries(subdirectory).unwrap_or_default()))
+}
+
+/// Like [`keys_in`], for a command that reports on all keys. It fails for any such subdirectory but `lost+found`.
+pub fn all_keys_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    list_keys(dir, |subdirectory| match entries(subdirectory) {
+        Err(_) if subdirectory.ends_with("lost+found") => Ok(Vec::new()),
+        listed => listed.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", subdirectory.display()))),
+    })
+}
+
+fn list_keys(dir: &Path, list_subdirectory: fn(&Path) -> io::Result<Vec<PathBuf>>) -> io::Result<Vec<PathBuf>> {
     let mut keys = Vec::new();
     for entry in entries(dir)? {
-        if !entry.is_dir() {
-            keys.push(entry);
-        } else if !entry.ends_with("lost+found") {
-            let unlisted = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", entry.display()));
-            keys.extend(entries(&entry).map_err(unlisted)?);
-        }
+        keys.extend(if entry.is_dir() { list_subdirectory(&entry)? } else { vec![entry] });
     }
     keys.retain(|path| is_key(path));
     Ok(keys)
