@@ -29,18 +29,24 @@ use waybill_compat_tests::client::{CLIENTS, Client};
 use shared::{Partners, Setup};
 pub use tools::installed_tools;
 
-/// Makes a module of tests for each client and kind of network: the stories that all are asked to do, and those in
-/// brackets.
+/// Makes a module of tests for each client and kind of network: `basic` leaves out the stories that need a group or
+/// a partitioner.
 macro_rules! clients {
-    ($($module:ident: $name:literal, $needs:literal, [$($file:ident::$story:ident),*];)*) => {
+    ($($module:ident: $name:literal, $needs:literal, $stories:ident;)*) => {
         const TESTED: &[&str] = &[$($name),*];
-        $(clients!(@module Dev, $module, $name, $needs $(, $file::$story)*);)*
+        $(clients!(@module Dev, $module, $name, $needs, $stories);)*
         // Tests run in the order of their names, so these share one network.
         mod joined {
-            $(clients!(@module Joined, $module, $name, $needs $(, $file::$story)*);)*
+            $(clients!(@module Joined, $module, $name, $needs, $stories);)*
         }
     };
-    (@module $setup:ident, $module:ident, $name:literal, $needs:literal $(, $file:ident::$story:ident)*) => {
+    (@module $setup:ident, $module:ident, $name:literal, $needs:literal, all) => {
+        clients!(@module $setup, $module, $name, $needs, basic,
+            group::two_members_share_and_one_takes_over,
+            group::a_group_that_starts_before_the_grant_gets_every_record,
+            keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert);
+    };
+    (@module $setup:ident, $module:ident, $name:literal, $needs:literal, basic $(, $file:ident::$story:ident)*) => {
         mod $module {
             clients!(@stories $setup, $name, $needs,
                 round_trip::every_codec_crosses_byte_for_byte,
@@ -62,17 +68,17 @@ macro_rules! clients {
 }
 
 clients! {
-    rdkafka: "rdkafka", "needs libssl-dev, and builds a client", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
-    rskafka: "rskafka", "slow: builds a client", [];
-    confluent_kafka: "confluent-kafka", "needs Python", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
-    kafka_python: "kafka-python", "needs Python", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
-    aiokafka: "aiokafka", "needs Python", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
-    kafkajs: "kafkajs", "needs Node.js and npm", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
-    java_4: "java-4", "needs a JDK and Maven", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
-    java_3_9: "java-3.9", "needs a JDK and Maven", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
-    franz_go: "franz-go", "needs Go", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
-    sarama: "sarama", "needs Go", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
-    kafka_go: "kafka-go", "needs Go", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record, keys::keys_that_wait_for_a_grant_stay_in_their_partitions_or_raise_an_alert];
+    rdkafka: "rdkafka", "needs libssl-dev, and builds a client", all;
+    rskafka: "rskafka", "slow: builds a client", basic;
+    confluent_kafka: "confluent-kafka", "needs Python", all;
+    kafka_python: "kafka-python", "needs Python", all;
+    aiokafka: "aiokafka", "needs Python", all;
+    kafkajs: "kafkajs", "needs Node.js and npm", all;
+    java_4: "java-4", "needs a JDK and Maven", all;
+    java_3_9: "java-3.9", "needs a JDK and Maven", all;
+    franz_go: "franz-go", "needs Go", all;
+    sarama: "sarama", "needs Go", all;
+    kafka_go: "kafka-go", "needs Go", all;
 }
 
 #[test]
