@@ -130,5 +130,7 @@ fn times_days_and_outputs_mean_what_the_shell_user_expects() {
     }
     let sent = shell(&acme, "mkdir d; ln -s ../all d/link; waybill file send prices d --json").expect_success("send");
     assert_eq!(serde_json::from_slice::<Value>(&sent.stdout).unwrap()["skipped"][0]["path"], "d/link");
+    refuses(&acme, r"printf 'a\0=\0\n\0b\0' | waybill topic produce t --key-separator =", "looks like UTF-16");
+    refuses(&acme, r#"echo '{"value":{"x":1}}' | waybill topic produce t --from-json"#, "expected a string, or bytes");
     acme.refuses("dev --port 0 --data-dir dev --only acme --without acme", "no node would run");
 }

@@ -46,6 +46,9 @@ pub fn time(text: &str, counted: Counted, zone: Zone, now_ms: u64) -> Result<Str
         };
         return without_zone(text, time_ms, local.ok());
     }
+    if let Some((civil, zone)) = text.rsplit_once(' ').filter(|(civil, _)| parse_utc(&format!("{civil}Z")).is_some()) {
+        return in_zone(civil, zone);
+    }
     let (length, is_past) = match (text.strip_suffix("ago"), counted) {
         (Some(length), _) => (length_of_time(length), true),
         (None, _) => (length_of_time(text), counted != Counted::Ahead),
@@ -107,6 +110,19 @@ fn length_of_time(text: &str) -> Option<Duration> {
     span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok()
 }
 
+/// Reads a time whose zone is a word of its own: an offset, or a place such as `Europe/Berlin`. An abbreviation such as
+/// `CST` stands for several zones.
+fn in_zone(civil: &str, zone: &str) -> Result<String, String> {
+    let at_place = || {
+        let place = TimeZone::get(zone).ok().filter(|_| zone.contains('/'))?;
+        let time = place.to_ambiguous_timestamp(civil.parse().ok()?).unambiguous().ok()?;
+        u64::try_from(time.as_millisecond()).ok()
+    };
+    parse_utc(&format!("{civil}{zone}")).or_else(at_place).map(utc).ok_or_else(|| {
+        format!("“{civil} {zone}” does not name one time: give its zone as an offset, as in '{civil} +01:00'")
+    })
+}
+
 /// Decides on a time without a zone, which is `time_ms` if it is meant in UTC.
 fn without_zone(text: &str, time_ms: u64, local: Option<TimeZone>) -> Result<String, String> {
     let civil = text.parse::<DateTime>().ok();
@@ -151,6 +167,18 @@ mod tests {
         assert!(read("2027-07-31 17:00", "Europe/London").unwrap_err().contains("2027-07-31T17:00+01:00"));
         assert!(read("2027-12-31 17:00", "America/St_Johns").unwrap_err().contains("2027-12-31T17:00-03:30"));
         assert!(read("2027-12-31 17:00", "Nowhere").unwrap_err().contains("2027-12-31T17:00Z"));
+    }
+
+    #[test]
+    fn a_zone_may_follow_a_space_if_it_leaves_one_time() {
+        let read = |text| time(text, Counted::Ahead, Zone::OfMachine, 0);
+        for same in ["2027-12-31 17:00 +01:00", "2027-12-31 17:00 Europe/Berlin", "2027-12-31T16:00 Z"] {
+            assert_eq!(read(same).unwrap(), "2027-12-31T16:00:00.000Z");
+        }
+        // The clocks in Berlin show the second time twice.
+        for unclear in ["2027-12-31 17:00 CST", "2027-10-31 02:30 Europe/Berlin"] {
+            assert!(read(unclear).unwrap_err().contains("as an offset"), "{unclear}");
+        }
     }
 
     #[test]

@@ -42,7 +42,7 @@ pub enum LookupError {
 pub struct Ambiguity {
     /// The name as it was typed.
     pub name: String,
-    /// One topic for each of those partners, sorted by owner.
+    /// One topic for each of those partners, sorted by owner. A deleted topic of ours comes first.
     pub topics: Vec<Arc<KnownTopic>>,
 }
 
@@ -72,13 +72,31 @@ pub fn resolve(naming: &Naming, name: &str) -> Result<Meant, LookupError> {
         return Ok(Meant::Current(named.clone()));
     }
     let is_full_name = naming.ledgers.system().roster().full_name(name).is_some();
+    let is_our_plain_name =
+        |known: &KnownTopic| !is_full_name && known.topic.owner == naming.ledgers.org && known.topic.name == name;
     let found = match current.is_none().then(|| of_known_owner(naming, name)).flatten() {
+        // A deleted topic of ours must not answer for the topics of that name which partners share with us now.
+        Some(own) if is_our_plain_name(&own) && is_shared_by_several(naming, name) => {
+            only_partners_topic(naming, name).map_err(|mut ambiguity| {
+                ambiguity.topics.insert(0, own.clone());
+                ambiguity
+            })?;
+            Some(own)
+        }
         Some(known) => Some(known),
         // A third party may have given a topic of its own another organisation's full name.
         None if is_full_name => None,
         None => only_partners_topic(naming, name)?,
     };
     current.map(Meant::Current).or(found.map(Meant::Known)).ok_or_else(|| LookupError::Unknown(name.to_owned()))
+}
+
+/// Whether several partners share a topic of this plain name with us now.
+pub fn is_shared_by_several(naming: &Naming, name: &str) -> bool {
+    let names = naming.names();
+    let system = naming.ledgers.system();
+    let of_partners = system.topics_named(name).filter(|topic| topic.owner != naming.ledgers.org);
+    of_partners.filter(|topic| names.find_by_id(topic.id).is_some()).nth(1).is_some()
 }
 
 /// Whether clients reach this partner's topic under a plain name that nobody has bound yet.

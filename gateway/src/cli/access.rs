@@ -144,7 +144,7 @@ pub(super) fn run(arguments: AccessArguments, out: &Output) -> Result<(), CliErr
 fn change(command: AccessCommand) -> Result<AccessChange, CliError> {
     let partners = |topics: String| match topics.split_once('.') {
         Some((owner, topics)) => Ok((owner.to_owned(), topics.to_owned())),
-        None => Err(CliError::Usage(format!("{topics}: name the owner too, as in acme.{topics}"))),
+        None => Err(CliError::Usage(format!("{topics}: name the owner too, as in PARTNER.{topics}"))),
     };
     Ok(match command {
         AccessCommand::Grant { partner, topics, write, until } => AccessChange::Grant { partner, topics, write, until },

@@ -77,7 +77,8 @@ pub(super) fn run(Arguments { command, node }: Arguments, out: &Output) -> Resul
     done.map_err(CliError::escaped)
 }
 
-fn list(groups: Vec<Summary>, out: &Output) -> Result<(), CliError> {
+fn list(mut groups: Vec<Summary>, out: &Output) -> Result<(), CliError> {
+    groups.iter_mut().for_each(clear_unknown_age);
     if out.is_json() || groups.is_empty() {
         return out.show(&groups, || "There are no groups that you may see.");
     }
@@ -96,7 +97,8 @@ fn list(groups: Vec<Summary>, out: &Output) -> Result<(), CliError> {
     Table::new(headings, out).print(groups, row).map_err(unwritten)
 }
 
-fn describe(description: Description, out: &Output) -> Result<(), CliError> {
+fn describe(mut description: Description, out: &Output) -> Result<(), CliError> {
+    clear_unknown_age(&mut description.summary);
     out.show(&description, || facts(&description.summary))?;
     if out.is_json() {
         return Ok(());
@@ -132,6 +134,13 @@ fn describe(description: Description, out: &Output) -> Result<(), CliError> {
     Table::new(["MEMBER", "CLIENT", "HOST", "PARTITIONS"], out).print(members, row).map_err(unwritten)
 }
 
+/// The node sends 0 for the age of a backlog that it does not know.
+fn clear_unknown_age(summary: &mut Summary) {
+    if summary.lag.is_none() && summary.lag_unknown_partitions > 0 {
+        summary.behind_ms = None;
+    }
+}
+
 fn remark_on_former_topics(Summary { group, former_topics, .. }: &Summary) {
     if !former_topics.is_empty() {
         let topics = former_topics.join(", ");
@@ -149,7 +158,7 @@ fn facts(summary: &Summary) -> String {
 }
 
 fn behind(summary: &Summary) -> Option<String> {
-    let seconds = summary.behind_ms / 1000;
+    let seconds = summary.behind_ms? / 1000;
     summary
         .lag
         .filter(|records| *records > 0)

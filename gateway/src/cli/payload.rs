@@ -28,13 +28,14 @@ pub(super) struct EraseArguments {
     /// The partition.
     #[arg(long, required_unless_present_any = ["status", "keyed"], conflicts_with = "keyed")]
     partition: Option<i32>,
-    /// The offset of a record, or a range like 5-9. For records that others sent, their whole batches are erased.
+    /// Erase this offset, or a range like 5-9, at once and without a preview. For records that others sent, their whole
+    /// batches are erased.
     #[arg(long, required_unless_present_any = ["status", "keyed"], conflicts_with = "keyed", value_parser = offsets)]
     offsets: Option<(i64, i64)>,
     #[command(flatten)]
     by_key: ByKeyArguments,
-    /// Erase what --key finds. Without this, the command only shows what would go.
-    #[arg(long, requires = "keyed", conflicts_with_all = ["partition", "offsets", "status"])]
+    /// Erase what --key finds. Without this, --key only shows what would go.
+    #[arg(long, conflicts_with = "status")]
     yes: bool,
     #[command(flatten)]
     as_shown: AsShown,

@@ -100,8 +100,9 @@ pub struct Summary {
     /// fields leave them out.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_topics: Vec<String>,
-    /// How long the oldest record of the backlog has been waiting.
-    pub behind_ms: u64,
+    /// How long the oldest record of the backlog has been waiting. A node always sends a number, which the commands of
+    /// release 0.4 need.
+    pub behind_ms: Option<u64>,
 }
 
 /// The full description of a group.
@@ -365,7 +366,7 @@ fn summary(broker: &Broker, session: &Session, group: &Group, members: &[SavedMe
         topics: group.backlogs.iter().filter(has_offsets).map(|backlog| backlog.topic_name.clone()).collect(),
         lag: lag.records,
         lag_unknown_partitions: lag.unknown_partitions,
-        behind_ms: group.age_ms(broker.ledgers.now_ms()),
+        behind_ms: Some(group.age_ms(broker.ledgers.now_ms())),
     }
 }
 

@@ -60,9 +60,14 @@ impl Session {
     ) -> Result<Authorised<NamedTopic>, Failure> {
         let names = self.names();
         let to_clients = names.find(name).ok().filter(NamedTopic::has_ledgers);
-        // A write under a name that leads to no partner creates a topic of our own, so it cannot go astray.
-        let may_mislead =
-            to_clients.as_ref().map_or(operation == AclOperation::Read, lookup::is_open_to_other_partners);
+        let may_mislead = match (&to_clients, operation) {
+            (Some(named), _) => lookup::is_open_to_other_partners(named),
+            (None, AclOperation::Read) => true,
+            (None, AclOperation::Create) => false,
+            // A write would create a topic of our own, which would then answer for the partners' topics. Topics that
+            // are not shared with us do not count, or any two organisations could keep us from using a name.
+            (None, _) => !names.is_kept_for_us(name) && lookup::is_shared_by_several(&self.gate.naming, name),
+        };
         // The check reads all topics, and a transfer resolves its name again for each piece.
         let is_checked = typed_names.0.lock().contains_key(name);
         if may_mislead && !is_checked {

@@ -231,6 +231,11 @@ impl<'a> Names<'a> {
         Names { system, organisation, org, plain, now_ms, shown_ids, shows_deleted: false }
     }
 
+    /// Whether we keep this name for a topic of our own, because we have reserved, granted or deleted it.
+    pub fn is_kept_for_us(&self, name: &str) -> bool {
+        self.look_up(name, Use::Write).facts.is_reserved
+    }
+
     /// Resolves a name, for anything but a write.
     pub fn find(&self, name: &str) -> Result<NamedTopic, UnresolvedName> {
         self.find_for(name, Use::Describe)

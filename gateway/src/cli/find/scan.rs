@@ -99,6 +99,11 @@ impl ByKeyArguments {
         self.key.key().unwrap_or(Data(Default::default()))
     }
 
+    /// The end of the period that is searched, if it has one.
+    pub fn until_ms(&self) -> Option<u64> {
+        self.scan.until
+    }
+
     /// The start of the period that is searched, if it has one.
     pub fn since_ms(&self) -> Option<u64> {
         self.scan.since
@@ -209,7 +214,8 @@ impl Scan {
     /// Ends the bar, and says how far the search has looked.
     pub fn report(&self) {
         self.bar.finish_and_clear();
-        self.search.after.iter().flat_map(Progress::describe).for_each(|line| remark(&plain(&line)));
+        let lines = self.search.after.iter().flat_map(|progress| progress.describe(self.search.criteria.until_ms));
+        lines.for_each(|line| remark(&plain(&line)));
     }
 
     /// Returns advice on how to complete the search, or `None` if it is complete.

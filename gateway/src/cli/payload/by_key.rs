@@ -4,7 +4,7 @@ use super::EraseArguments;
 use super::last_preview::LastPreview;
 use crate::cli::confirm::{Plan, Repeated};
 use crate::cli::find::{Matches, lines};
-use crate::cli::output::complain;
+use crate::cli::output::{complain, remark};
 use crate::cli::remote::{Purpose, RemoteError};
 use crate::cli::{CliError, Output};
 use serde_json::json;
@@ -56,6 +56,12 @@ pub(super) async fn erase(arguments: &EraseArguments, out: &Output) -> Result<()
             count(all, "erasure"),
             agreeing(done, "is", "are")
         )));
+    }
+    if let Some(until_ms) = by_key.until_ms() {
+        remark(&format!(
+            "Records that were sent after {} are not erased. `waybill find` shows any with this key.",
+            utc(until_ms)
+        ));
     }
     let beyond_reach = batches.iter().filter(|batch| reach(batch) == Reach::Nothing);
     match beyond_reach.map(|batch| batch.records.len()).sum() {

@@ -231,7 +231,10 @@ impl Producer<'_> {
         let Arguments { key, key_hex, key_separator, tombstones, .. } = self.arguments;
         let (key, value) = match key_separator {
             Some(separator) => {
-                let at = find(&line, separator).ok_or("has no key separator")?;
+                let at = find(&line, separator).ok_or_else(|| match line.starts_with(&[0]) {
+                    true => "has no key separator, and looks like UTF-16 without a byte-order mark: save it as UTF-8",
+                    false => "has no key separator",
+                })?;
                 (Some(line.slice(..at)), line.slice(at + separator.len()..))
             }
             None => {

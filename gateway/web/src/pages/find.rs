@@ -24,6 +24,8 @@ const FIELDS: [&str; 7] = ["topic", "key", "key-is", "header", "text", "since", 
 
 pub(crate) struct Searched {
     step: Step,
+    /// The end of the period that is searched, if it has one.
+    until_ms: Option<u64>,
     /// How many matches were on earlier pages.
     earlier: u64,
     /// The link to the next step.
@@ -55,6 +57,7 @@ pub(crate) async fn load(
     let key = hmac::Key::new(hmac::HMAC_SHA256, format!("{} {searched_for}", viewer.token()).as_bytes());
     let State { after, pull_until_ms } = State::open(query.text("state"), &key).unwrap_or_default();
     let earlier = after.as_ref().map_or(0, |progress| progress.matches);
+    let until_ms = criteria.until_ms;
     let search = Search {
         topic: query.text("topic").trim().to_owned(),
         criteria,
@@ -74,7 +77,7 @@ pub(crate) async fn load(
     let link = |state: State| query.link_with(PATH, &[("state", &state.sign(&key))]);
     let onward = link(State { after: Some(step.progress.clone()), pull_until_ms });
     let pulling = link(State { after: None, pull_until_ms: Some(broker.ledgers.now_ms()) });
-    Ok(Some(Searched { step, earlier, onward, pulling }))
+    Ok(Some(Searched { step, until_ms, earlier, onward, pulling }))
 }
 
 pub(super) fn page(visit: &Visit, searched: Result<Option<Searched>, String>) -> Result<Page, Unavailable> {
@@ -116,7 +119,7 @@ pub(super) fn page(visit: &Visit, searched: Result<Option<Searched>, String>) ->
     Ok(Page::new("Find records", body))
 }
 
-fn result(topic: &str, Searched { step, earlier, onward, pulling }: Searched) -> Markup {
+fn result(topic: &str, Searched { step, until_ms, earlier, onward, pulling }: Searched) -> Markup {
     let Step { batches, progress, .. } = step;
     let goes_on_alone = batches.is_empty() && !progress.is_finished();
     let (tone, verdict) = match (progress.is_complete(), progress.is_finished()) {
@@ -129,7 +132,7 @@ fn result(topic: &str, Searched { step, earlier, onward, pulling }: Searched) ->
         article.card {
             header { h2 { "The search" } (badge(tone, verdict)) }
             @if !progress.is_finished() { progress max="100" value=(progress.percent()) aria-label="Searched so far" {} }
-            @for line in progress.describe() { p { (text(line)) } }
+            @for line in progress.describe(until_ms) { p { (text(line)) } }
             @if earlier > 0 { p { (earlier) " of the matches were on earlier pages." } }
             @if goes_on_alone { meta http-equiv="refresh" content={ "0; url=" (onward) }; }
             @if !progress.is_finished() { a.button.primary href=(onward) { "Search further" } }

@@ -124,7 +124,7 @@ pub enum AccessError {
         topic: String,
     },
     /// The operator has named a topic that our clients do not see.
-    #[error("there is no topic {0}: name the owner too, as in acme.{0}")]
+    #[error("there is no topic {0}: name the owner too, as in PARTNER.{0}")]
     NoOwner(String),
     /// We have no access to the topic.
     #[error("{} shares no topic {} with {org}", .topic.owner, .topic.name)]

@@ -349,7 +349,11 @@ fn grant(
     let added = vec![rule];
     let removed = replaced(ledgers, &added);
     let earlier_end = removed.iter().filter_map(|rule| rule.until_ms).find(|end_ms| *end_ms > ledgers.now_ms());
-    let end = earlier_end.map(|end_ms| format!("\nThe grant no longer ends at {}", utc(end_ms))).unwrap_or_default();
+    let end = match (until_ms, earlier_end) {
+        (Some(end_ms), _) => format!("\nThe grant ends at {}", utc(end_ms)),
+        (None, Some(end_ms)) => format!("\nThe grant no longer ends at {}, and has no end", utc(end_ms)),
+        (None, None) => String::new(),
+    };
     let done = done + &end + &unaccepted;
     let change = SystemChange::AlterAccess(AlterAccess { removed, added });
     Ok(Proposal { change, done, rejected: AccessError::RuleRejected })

@@ -147,8 +147,8 @@ pub struct FeedEntry {
     /// The time zone of `by` and `from`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// The working days.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    /// The working days, or ranges of them such as `Mon-Fri`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "scalars::days")]
     pub days: Vec<String>,
     /// Dates without a deadline.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "scalars::list")]

@@ -3,6 +3,7 @@
 //! People write numbers, flags, dates, and settings with dots in their names without quotes, and the file accepts them
 //! all.
 
+use crate::typed;
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
 
@@ -44,6 +45,12 @@ pub(super) fn optional<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Str
 
 pub(super) fn list<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
     Vec::<Value>::deserialize(input)?.into_iter().map(Value::text).collect()
+}
+
+/// Reads days of the week as `waybill feed --days` does, from a list or from one text.
+pub(super) fn days<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
+    let text = Value::deserialize(input)?.text()?;
+    Ok(text.split_terminator(',').flat_map(typed::days).collect())
 }
 
 /// Reads a table of settings and flattens nested tables, so that `retention.ms = 5` and `"retention.ms" = 5` mean the

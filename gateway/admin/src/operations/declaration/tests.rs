@@ -207,3 +207,15 @@ fn a_setting_without_effect_is_named_when_it_is_set() {
     assert!(matches!(&noted[..], [only] if only.starts_with("segment.ms has no effect on topic orders")), "{noted:?}");
     assert!(steps(&wanted, &having(wanted.clone()), false).1.without_effect.is_empty());
 }
+
+#[test]
+fn a_file_takes_the_units_that_options_take() {
+    let wanted = |retention: Value, days: Value| {
+        let topic = json!({ "name": "orders", "settings": { "retention.ms": retention } });
+        let feed = json!({ "topic": "orders", "by": "17:00", "zone": "UTC", "days": days });
+        Wanted::of(&file(json!({ "topic": [topic], "feed": [feed] }))).unwrap()
+    };
+    let plain = wanted(json!(86_400_000), json!(["sun", "mon", "tue"]));
+    assert_eq!(wanted(json!("1d"), json!("Sun-Tue")), plain);
+    assert_eq!(wanted(json!("24h"), json!(["sun", "Mon-Tue"])), plain);
+}

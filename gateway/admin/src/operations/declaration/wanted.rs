@@ -3,6 +3,7 @@
 //! Everything that can be checked without a node is checked here, before anything is changed.
 
 use super::{Access, AclEntry, Budget, Current, Declaration, FeedEntry, GrantEntry, QuotaEntry, TopicEntry, size};
+use crate::typed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use waybill_ledger::organisation::partners::Limit;
@@ -159,7 +160,9 @@ impl Wanted {
         if entry.partitions == Some(0) {
             return Err(format!("topic {name} needs at least one partition"));
         }
-        let given: Vec<_> = entry.settings.iter().map(|(setting, value)| (setting.as_str(), fill(value))).collect();
+        let given =
+            entry.settings.iter().map(|(setting, value)| (setting.as_str(), typed::setting(setting, &fill(value))));
+        let given = Vec::from_iter(given);
         let checked = settings::check(given.iter().map(|(setting, value)| (*setting, Some(&**value))), Rules::NEWEST);
         let settings = checked.map_err(|reason| format!("topic {name}: {reason}"))?.into_iter().collect();
         let entry = TopicEntry { name: name.clone(), partitions: entry.partitions, settings };

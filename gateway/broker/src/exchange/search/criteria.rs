@@ -35,7 +35,7 @@ pub struct Criteria {
 pub struct Data(pub Bytes);
 
 #[derive(Serialize, Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, expecting = r#"expected a string, or bytes as in {"base64": "AAE="}"#)]
 enum Encoded {
     Text(String),
     Binary { base64: String },

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use waybill_protocol::text::size;
 use waybill_types::Offset;
+use waybill_types::calendar::utc;
 use waybill_types::plural::{agreeing, count};
 
 /// All that the steps so far have covered. The next step starts from it, so the node keeps nothing in between.
@@ -97,14 +98,16 @@ impl Progress {
     }
 
     /// Says how far it has looked, and then each reason for which it has left something out.
-    pub fn describe(&self) -> Vec<String> {
+    /// `until_ms` is the end of the period that was searched, if it has one.
+    pub fn describe(&self, until_ms: Option<u64>) -> Vec<String> {
         let partition = self.partition;
         let partitions = count(self.partitions, "partition");
         let extent = match &self.remaining {
-            _ if self.is_finished() => format!(
-                "to the end of {}",
-                agreeing(self.partitions, "the only partition", &format!("all {partitions}"))
-            ),
+            _ if self.is_finished() => {
+                let all = format!("all {partitions}");
+                let all = agreeing(self.partitions, "the only partition", &all);
+                until_ms.map_or(format!("to the end of {all}"), |until_ms| format!("up to {} in {all}", utc(until_ms)))
+            }
             Some(left) => format!("up to offset {} of partition {partition}, of {partitions}", left.start),
             None => format!("up to the start of partition {partition}, of {partitions}"),
         };

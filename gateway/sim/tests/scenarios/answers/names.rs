@@ -76,6 +76,32 @@ fn a_name_that_two_suppliers_have_is_refused_by_every_command_and_route() {
 }
 
 #[test]
+fn a_topic_of_ours_takes_the_suppliers_name_only_on_purpose_and_not_beyond_its_deletion() {
+    scenario(|sim| {
+        sim.found("acme");
+        for supplier in ["globex", "initech"] {
+            sim.join(supplier, Joining::AsMember);
+            sim.create(supplier, "invoices", &[]);
+            sim.waybill(supplier, "access grant acme invoices");
+            sim.eventually("acme accepts", |sim| {
+                sim.try_waybill("acme", &format!("partner accept {supplier}")).result()
+            });
+        }
+        sim.says("acme", "topic list", "initech.invoices");
+        fs::write("scan", "content").expect("a file of the run");
+        for line in ["file send invoices scan", "topic delete invoices", "topic alter invoices --set retention.ms=1d"] {
+            sim.refuses("acme", line, BOTH);
+        }
+        sim.waybill("acme", "access reserve invoices");
+        sim.waybill("acme", "file send invoices scan");
+        sim.waybill("acme", "topic delete invoices --yes");
+        sim.refuses("acme", "find invoices --key scan", "acme.invoices, globex.invoices, initech.invoices");
+        sim.waybill("acme", "audit acme.invoices");
+        sim.waybill("acme", "topic create invoices");
+    });
+}
+
+#[test]
 fn bound_and_own_names_keep_their_meaning_and_every_answer_has_the_full_name() {
     scenario(|sim| {
         hub(sim);

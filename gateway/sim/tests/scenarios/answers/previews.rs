@@ -26,7 +26,7 @@ fn an_erasure_spares_the_records_that_have_arrived_since_its_preview() {
         let digest = shown.rsplit(' ').next().expect("a word");
         let without_period = format!("payload erase people --key eve --reason asked --yes --as-shown {digest}");
         sim.refuses("acme", &without_period, "nothing is changed");
-        sim.waybill("acme", &shown);
+        assert_has(&super::said(sim, "acme", &shown), &["searched up to 20", "are not erased"]);
         sim.reads("acme", "people", "1:eve=second 2:bob=neighbour");
     });
 }

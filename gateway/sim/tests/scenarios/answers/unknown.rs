@@ -24,6 +24,7 @@ fn the_lag_in_a_partition_without_a_commit_is_unknown_and_not_zero() {
         sim.commit("globex", "billing", "orders", 1);
         let described = json(sim, "globex", "group describe billing");
         assert_eq!((&described["lag"], &described["lag_unknown_partitions"]), (&json!(null), &json!(1)));
+        assert_eq!(described["behind_ms"], json!(null));
         let lags = [1, 2].map(|index| ["lag", "lag_max"].map(|field| described["partitions"][index][field].as_u64()));
         assert_eq!(lags, [[None, Some(3)], [Some(0), None]]);
         assert_has(&said(sim, "globex", "group describe billing"), &["unknown in 1 partition", "unknown, up to 3"]);
@@ -119,7 +120,7 @@ fn a_change_of_access_says_what_it_leaves_as_it_was() {
     scenario(|sim| {
         sim.two_companies();
         sim.share("globex", "orders", &[BY_OWNER], &["acme"]);
-        sim.waybill("globex", "access grant acme orders --until 30d");
+        assert_has(&said(sim, "globex", "access grant acme orders --until 30d"), &["The grant ends at 20"]);
         assert_has(&said(sim, "globex", "access grant acme orders"), &["The grant no longer ends at"]);
         sim.waybill("globex", "access offer orders --description all");
         sim.waybill("globex", "access offer orders --description one --to acme");
