@@ -113,7 +113,7 @@ fn emptying(plan: &Plan) -> String {
 fn offer(digest: &confirm::Plan, empties: bool, out: &Output) -> String {
     let command = Repeated::typed(out).without_flag("--dry-run");
     let command = if empties { command.with_flag("--allow-empty") } else { command };
-    format!("\nTo make exactly the changes above, run:\n{}", command.as_shown(digest).quoted(out))
+    format!("\nTo make exactly the changes above, run:\n{}", command.with_plan(digest).quoted(out))
 }
 
 /// Sums up, and fails if any change was not made. `offer` comes last in either case.

@@ -59,7 +59,7 @@ pub(super) fn run(Arguments { number, yes, as_shown, signing }: &Arguments, out:
     );
     let plan = Plan::of(&format!("{} {dismissed:?}", ours.name()));
     if !yes {
-        return Repeated::typed(out).with_yes().as_shown(&plan).say(TO_GO_ON, out);
+        return Repeated::typed(out).with_yes().with_plan(&plan).say(TO_GO_ON, out);
     }
     as_shown.check(&plan, out)?;
     let root = context.root(signing)?;

@@ -66,7 +66,7 @@ impl AsShown {
 
     /// Fails, and gives the command for the plan as it is now, if the option names another plan.
     pub fn check(&self, plan: &Plan, out: &Output) -> Result<(), CliError> {
-        if self.covers(plan) { Ok(()) } else { Err(Repeated::typed(out).as_shown(plan).changed(out)) }
+        if self.covers(plan) { Ok(()) } else { Err(Repeated::typed(out).with_plan(plan).changed(out)) }
     }
 }
 
@@ -115,7 +115,7 @@ impl<'a> Repeated<'a> {
     }
 
     /// Adds the option that holds the command to a plan.
-    pub fn as_shown(self, plan: &Plan) -> Self {
+    pub fn with_plan(self, plan: &Plan) -> Self {
         self.with_option("--as-shown", plan)
     }
 
@@ -151,7 +151,7 @@ fn by_name(name: &str, warning: &str, plan: &Plan, out: &Output) -> Result<(), C
     let warning = plain(warning);
     if !stdin().is_terminal() || !terminal.is_term() {
         let reason = format!("nothing is deleted yet. {warning} To do that, repeat the command with --yes");
-        return Err(Repeated::typed(out).with_yes().as_shown(plan).unconfirmed(reason, out));
+        return Err(Repeated::typed(out).with_yes().with_plan(plan).unconfirmed(reason, out));
     }
     let mut answer = String::new();
     let asked = terminal.write_str(&format!("{warning}\nTo do that, type {}: ", plain(name)));
@@ -186,7 +186,7 @@ pub(super) async fn deletion(
         return Ok(());
     }
     let reason = format!("nothing is deleted, because {name} has changed since the preview. {warning} To do that, run");
-    Err(Repeated::typed(out).with_yes().as_shown(&plan).unconfirmed(reason, out))
+    Err(Repeated::typed(out).with_yes().with_plan(&plan).unconfirmed(reason, out))
 }
 
 #[cfg(test)]

@@ -99,7 +99,7 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
 
 /// Gives the command for a plan that was not carried out. If it was confirmed, the confirmation was for another plan.
 fn end_preview(plan: &Plan, was_confirmed: bool, out: &Output) -> Result<(), CliError> {
-    let repeated = Repeated::typed(out).with_yes().as_shown(plan);
+    let repeated = Repeated::typed(out).with_yes().with_plan(plan);
     if !was_confirmed {
         return repeated.say(TO_GO_ON, out);
     }

@@ -68,7 +68,7 @@ pub(super) fn run(Arguments { file, root, without, as_shown, node }: &Arguments,
     out.fields(json!({ "node": id.0, "organisation": org.as_str(), "height": height, "time": time, "done": false }));
     let plan = Plan::of(&format!("{id} {org} {height} {time}{without}"));
     let Some(root) = root else {
-        return Repeated::typed(out).as_shown(&plan).with_option("--root", "DIR").say(WITH_ROOT, out);
+        return Repeated::typed(out).with_plan(&plan).with_option("--root", "DIR").say(WITH_ROOT, out);
     };
     as_shown.check(&plan, out)?;
     let ours = &root.part().org;

@@ -97,7 +97,7 @@ pub(super) fn run(
         );
     }
     if root.is_none() && !shown.is_empty() {
-        Repeated::typed(out).as_shown(&plan).with_option("--root", "DIR").say(WITH_ROOT, out)?;
+        Repeated::typed(out).with_plan(&plan).with_option("--root", "DIR").say(WITH_ROOT, out)?;
     }
     match planned.iter().filter(|planned| planned.step.is_err()).count() {
         0 => Ok(()),

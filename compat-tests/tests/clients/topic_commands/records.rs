@@ -116,7 +116,10 @@ fn bytes_stay_as_they_are(network: &Network) {
     assert_eq!(piped, format!("{hostile}\n").repeat(3));
     let shown = globex.on_terminal("topic consume hostile --count 1 --print timestamp,key,headers,value", "").text();
     let escaped = r"\u{1b}]0;title\u{7}\u{9b}2J\u{202e}\r";
-    assert_eq!(shown, format!("1970-01-01T00:00:01.000Z\t\\x9b\t{escaped}\t{escaped}\r\n"));
+    assert_eq!(
+        shown,
+        format!("The topic is acme.hostile.\r\n1970-01-01T00:00:01.000Z\t\\x9b\t{escaped}\t{escaped}\r\n")
+    );
     let line = globex.says("topic consume hostile --count 1 --json");
     assert!(line.trim_end().chars().all(|it| it.is_ascii_graphic()), "{line:?}");
     let expected = json!({

@@ -8,7 +8,7 @@ use std::time::Duration;
 use waybill_sim::{Joining, Sim, scenario};
 
 const AUDIT: &str = "audit --topic orders --json";
-const EXPORT: &str = "receipt export --topic orders --partition 0 --offset 0 -o r.receipt";
+const EXPORT: &str = "receipt export --topic acme.orders --partition 0 --offset 0 -o r.receipt";
 /// After this time, no party defers the evidence of a batch any more.
 const NO_LONGER_RECENT: Duration = Duration::from_secs(40);
 

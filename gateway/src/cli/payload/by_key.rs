@@ -95,7 +95,7 @@ fn check_confirmed(
     if let Some(since_ms) = by_key.since_ms() {
         repeated = repeated.with_option("--since", utc(since_ms));
     }
-    let repeated = repeated.with_option("--until", utc(newest_ms)).with_yes().as_shown(plan);
+    let repeated = repeated.with_option("--until", utc(newest_ms)).with_yes().with_plan(plan);
     let reason = "nothing is erased yet. To erase these records for good, and no others, repeat the command with --yes";
     Err(if *yes { repeated.changed(out) } else { repeated.unconfirmed(reason.into(), out) })
 }

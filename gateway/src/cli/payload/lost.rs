@@ -52,7 +52,7 @@ async fn list(address: &Target, out: &Output) -> Result<(), CliError> {
     out.document(as_text(&all, true).trim_end())?;
     for topic in BTreeSet::from_iter(all.iter().filter(|lost| lost.state == State::Lost).map(|lost| &lost.topic)) {
         let command = Repeated::typed(out).with_option("--topic", topic).with_flag("--skip");
-        command.as_shown(&plan(&all, topic, false)).say(&format!("To give up those that are lost in {topic}"), out)?;
+        command.with_plan(&plan(&all, topic, false)).say(&format!("To give up those that are lost in {topic}"), out)?;
     }
     Ok(())
 }

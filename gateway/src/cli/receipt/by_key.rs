@@ -78,14 +78,11 @@ impl Keyed {
     }
 }
 
-/// Cuts an existing receipt, such as one from the receipt archive, down to the batches that contain a key. Also returns
-/// the positions of that key's records.
-pub(super) fn part_of(
-    path: &Path,
-    genesis: &Path,
-    Data(key): &Data,
-    whole_batches: bool,
-) -> Result<(Vec<u8>, Vec<Mark>), CliError> {
+/// A receipt's bytes, and the positions of the wanted records in it.
+type Part = (Vec<u8>, Vec<Mark>);
+
+/// Cuts an existing receipt, such as one from the receipt archive, down to the batches that contain a key.
+pub(super) fn part_of(path: &Path, genesis: &Path, Data(key): &Data, whole_batches: bool) -> Result<Part, CliError> {
     let is_same_name = |name: &[u8]| match (str::from_utf8(name), str::from_utf8(key)) {
         (Ok(name), Ok(typed)) => spelling::is_same(name, typed),
         _ => false,
@@ -103,7 +100,7 @@ fn narrowed(
     genesis: &Path,
     whole_batches: bool,
     fits: impl Fn(bool, &[u8]) -> bool,
-) -> Result<Option<(Vec<u8>, Vec<Mark>)>, CliError> {
+) -> Result<Option<Part>, CliError> {
     let invalid = |error: VerifyError| CliError::CheckFailed(format!("{} proves nothing: {error}", path.display()));
     let (genesis, changes) = Genesis::load_with_changes(genesis)?;
     let file = File::open(path).map_err(|error| CliError::file(path, error))?;

@@ -167,7 +167,9 @@ fn access_is_offered_asked_and_approved(acme: SocketAddr, globex: SocketAddr, no
     order(acme, decline, 409, "globex has not asked to read lab-*");
     order(acme, approve("soon"), 409, "soon is not a time: write it like 2027-01-31");
     order(acme, approve("2001-01-01"), 409, "that time has passed: nothing was changed");
-    order(acme, approve("2200-01-01"), 200, "globex may write acme.lab-*, once there is such a topic");
+    let approved =
+        "globex may write acme.lab-*, once there is such a topic\nThe grant ends at 2200-01-01T00:00:00.000Z";
+    order(acme, approve("2200-01-01"), 200, approved);
     access_is_granted_and_revoked(acme);
     order(acme, withdraw.clone(), 200, "acme.lab-* is no longer offered; partners that have access keep it");
     order(acme, withdraw, 409, "lab-* is not offered");
