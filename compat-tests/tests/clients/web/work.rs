@@ -168,11 +168,13 @@ fn groups_show_members_and_lag_and_are_reset(kafka: &str, browser: &Browser) {
         for text in ["till 127.0.0.1 2 partitions of orders", "orders 0 1 3 2", "orders 1 no commit"] {
             browser.wait_for(text);
         }
+        browser.press("Reset offsets");
         let reset = |to, answer| {
-            browser.press("Reset offsets");
             browser.fill("To earliest", to);
             browser.press("Show new offsets");
             browser.wait_for("Nothing is saved yet");
+            let address = browser.run("return location.search").to_string();
+            assert!(address.contains("reset="), "a refresh of {address} would lose the preview");
             browser.press("Save these offsets");
             browser.wait_for(answer);
             committed(kafka, group, "orders", 1)[0].unwrap()

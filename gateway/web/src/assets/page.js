@@ -74,6 +74,9 @@ function show(request, ids) {
     document.title = request.response.title;
     document.getElementById("content").replaceChildren();
     scrollTo(0, 0);
+  } else if (new URL(request.responseURL).search !== location.search) {
+    // A preview is part of the page's address, and the next refresh would otherwise take it away.
+    history.replaceState(null, "", request.responseURL);
   }
   const focused = document.activeElement;
   for (const id of ids) patch(document.getElementById(id), request.response.getElementById(id));
