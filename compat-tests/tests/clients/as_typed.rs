@@ -123,7 +123,11 @@ fn times_days_and_outputs_mean_what_the_shell_user_expects() {
     let feed = acme.says("feed prices --by 09:00 --zone UTC --days Sun-Tue,fri");
     assert!(feed.contains("on sun, mon, tue, fri"), "{feed}");
 
-    shell(&acme, "echo earlier > all; waybill file get prices prices.csv --own-copy -o - >> all").expect_success("get");
+    acme.refuses("file get prices prices.csv --own-copy -o copy", "prices is private");
+    let _globex = Machine::guest(&acme.invite("globex"), false);
+    acme.says("access grant globex offers");
+    acme.says("file send offers prices.csv");
+    shell(&acme, "echo earlier > all; waybill file get offers prices.csv --own-copy -o - >> all").expect_success("get");
     assert_eq!(fs::read_to_string(acme.path("all")).unwrap(), "earlier\nbolts,4\n");
     for report in ["keys list", "config check", "network show node/genesis.json", "--help"] {
         refuses(&acme, &format!("waybill {report} > /dev/full"), "the output cannot be written");

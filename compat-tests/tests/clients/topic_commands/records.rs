@@ -123,7 +123,7 @@ fn bytes_stay_as_they_are(network: &Network) {
     let line = globex.says("topic consume hostile --count 1 --json");
     assert!(line.trim_end().chars().all(|it| it.is_ascii_graphic()), "{line:?}");
     let expected = json!({
-        "partition": 0, "offset": 0, "timestamp_ms": 1000,
+        "full_name": "acme.hostile", "partition": 0, "offset": 0, "timestamp_ms": 1000,
         "key": { "base64": "mw==" }, "value": hostile, "headers": [[hostile, null]],
     });
     assert_eq!(serde_json::from_str::<Value>(&line).unwrap(), expected);

@@ -65,6 +65,10 @@ async fn send(
     if !found.topic.has_files() {
         return Err(FileError::NotOfFiles(topic.clone()));
     }
+    // The global ledger, which lists a file's pieces, has nothing of a private topic.
+    if found.topic.is_at_home() {
+        return Err(FileError::Invalid(format!("{topic} is private, so fetch its files without --own-copy")));
+    }
     let exchange = &broker.exchange;
     let ledger = LedgerId::new(found.topic.id, 0);
     let lacking = || {
