@@ -4,16 +4,17 @@
 //! separate connector.
 
 use std::fs;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use waybill_compat_tests::command;
 use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{create_topic, produce_texts, read_all, texts};
 use waybill_compat_tests::organisations::{Organisations, free_port};
 use waybill_compat_tests::s3::Key;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire;
+use waybill_compat_tests::{binary, command};
 
 use crate::failures::separate_connector::{NODES, STORAGE};
 
@@ -143,6 +144,24 @@ fn a_separate_connector_keeps_its_keys_encrypted() {
     assert_eq!(texts(&read_all(&organisations.kafka("globex"), "lab", &[0], 1)), ["result"]);
     let keys = ["sealing.key", "signing.pk8", "tls.key.der"].map(|key| format!("encrypted  {STORAGE}/keys/{key}\n"));
     assert_eq!(organisations.waybill(&["keys", "list", STORAGE]).text(), keys.concat());
+}
+
+#[test]
+fn a_folder_that_cannot_be_listed_fails_the_list_of_keys_and_leaves_the_warning_about_plain_ones() {
+    let acme = Machine::default();
+    acme.says(&format!("init acme {}", acme.flags(true)));
+    fs::DirBuilder::new().mode(0o300).create(acme.path("node/keys/closed")).unwrap();
+    let run = |words: &str| {
+        let mut command = Command::new("setpriv");
+        // Root would list the folder in spite of its mode.
+        command.args(rustix::process::geteuid().is_root().then_some("--bounding-set=-dac_override,-dac_read_search"));
+        command.arg(binary::waybill()).args(words.split(' ')).current_dir(acme.path(""));
+        command::run(command.env(OF_NODE, "echo 0123456789abcdef0123456789abcdef"), b"", LIMIT)
+    };
+    let [listed, checked] = ["keys list node", "config check node/node.toml"].map(run);
+    fs::remove_dir(acme.path("node/keys/closed")).unwrap();
+    assert!(!listed.status.success() && listed.stderr.contains("closed: Permission denied"), "{listed:?}");
+    assert!(checked.stderr.contains("these keys are not encrypted"), "{checked:?}");
 }
 
 /// Makes an identity and a secret in a new folder, as the manual does. Returns the command that prints the secret, and

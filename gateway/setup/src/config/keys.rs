@@ -3,6 +3,7 @@
 use super::process::ProcessConfig;
 use super::tls::{ISSUER, KEY, KEYSTORE};
 use super::values::{Mistakes, Values, number};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use waybill_identity::key_file::{self, KeyCommand, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
@@ -58,6 +59,10 @@ impl KeyFiles {
     /// Lists a configuration's key files. It reads only the settings about keys, and opens no key, because an
     /// interrupted conversion may have left them under two different secrets.
     pub fn named_in(config: &Path) -> Result<Self, Mistakes> {
+        Self::listed_by(config, key_file::all_keys_in)
+    }
+
+    fn listed_by(config: &Path, list_keys: fn(&Path) -> io::Result<Vec<PathBuf>>) -> Result<Self, Mistakes> {
         let mut values = Values::load(config)?;
         let dir = config.parent().unwrap_or(Path::new(""));
         let timeout_ms = read_command(&mut values);
@@ -70,7 +75,7 @@ impl KeyFiles {
         let absent_root = root.take_if(|root| !root.exists());
         for dir in path("keys", "keys").into_iter().chain(root) {
             let failed = |error| Mistakes::one(config, None, format!("{}: {error}", dir.display()));
-            files.extend(key_file::all_keys_in(&dir).map_err(failed)?);
+            files.extend(list_keys(&dir).map_err(failed)?);
         }
         files.extend([KEYSTORE, KEY, ISSUER].into_iter().filter_map(|setting| path(setting, "")));
         files.extend(singles.iter().filter_map(|setting| path(setting, "")));
@@ -99,7 +104,8 @@ impl ProcessConfig {
     /// Returns a warning if a key command is set but some keys are not encrypted.
     pub(super) fn plain_keys(&self) -> Option<String> {
         key_file::command()?;
-        let files = KeyFiles::named_in(&self.file).ok()?.files;
+        // A folder that cannot be listed must not silence the warning about the keys beside it.
+        let files = KeyFiles::listed_by(&self.file, key_file::keys_in).ok()?.files;
         let plain = files.iter().filter(|path| key_file::is_encrypted(path).is_ok_and(|is_encrypted| !is_encrypted));
         let plain = plain.map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ");
         let what =
