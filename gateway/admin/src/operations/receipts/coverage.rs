@@ -17,6 +17,47 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The most warnings about one export. A topic can have a thousand partitions.
 const WARNINGS_MAX: usize = 5;
 
+/// The batches among some offsets that were acknowledged before an export began.
+pub(super) struct Acknowledged<'a> {
+    node: &'a Node,
+    offsets: &'a RangeInclusive<Offset>,
+    /// The offset after the last acknowledged batch of each partition.
+    ends: Vec<(LedgerId, Offset)>,
+}
+
+impl<'a> Acknowledged<'a> {
+    /// Notes where these partitions end now.
+    pub(super) fn now(
+        node: &'a Node,
+        ledgers: impl IntoIterator<Item = LedgerId>,
+        offsets: &'a RangeInclusive<Offset>,
+    ) -> Self {
+        let acknowledged = |ledger| node.replica(ledger).map_or(0, |replica| replica.reader.log_end_offset());
+        let end = |ledger| acknowledged(ledger).max(certified_end(node, ledger));
+        Acknowledged { node, offsets, ends: ledgers.into_iter().map(|ledger| (ledger, end(ledger))).collect() }
+    }
+
+    /// Waits until the global ledger has all of the batches, but no longer than [`CERTIFIED_WITHIN`].
+    pub(super) async fn await_certificates(&self) {
+        let deadline = Instant::now() + CERTIFIED_WITHIN;
+        while self.is_any_uncertified() && Instant::now() < deadline {
+            sleep(PAUSE).await;
+        }
+    }
+
+    fn is_any_uncertified(&self) -> bool {
+        self.ends.iter().any(|&(ledger, end)| self.is_uncertified(ledger, end))
+    }
+
+    fn is_uncertified(&self, ledger: LedgerId, end: Offset) -> bool {
+        certified_end(self.node, ledger).max(*self.offsets.start()) < end.min(self.offsets.end().saturating_add(1))
+    }
+}
+
+fn certified_end(node: &Node, ledger: LedgerId) -> Offset {
+    node.global().head(ledger).map_or(0, |tip| tip.next_offset)
+}
+
 /// Waits until the acknowledged batches among these offsets can be exported, and warns of the offsets that cannot.
 pub(super) async fn await_offsets(
     node: &Node,
@@ -24,34 +65,26 @@ pub(super) async fn await_offsets(
     partition: Option<u32>,
     offsets: &RangeInclusive<Offset>,
 ) -> MissingEvidence {
-    let global = node.global();
-    let certified = |ledger| global.head(ledger).map_or(0, |tip| tip.next_offset);
     let asked = topic.ledgers().filter(|ledger| partition.is_none_or(|only| only == ledger.partition));
-    let acknowledged = |ledger| node.replica(ledger).map(|replica| replica.reader.log_end_offset());
-    let ends = Vec::from_iter(asked.map(|ledger| (ledger, acknowledged(ledger).unwrap_or(0).max(certified(ledger)))));
-    let awaited_end = |end: Offset| end.min(offsets.end().saturating_add(1));
-    let is_behind = |&(ledger, end): &(LedgerId, Offset)| certified(ledger).max(*offsets.start()) < awaited_end(end);
+    let acknowledged = Acknowledged::now(node, asked, offsets);
 
     // A private topic never reaches the global ledger, and the export says so.
-    if !topic.is_at_home() && ends.iter().any(is_behind) {
-        let deadline = Instant::now() + CERTIFIED_WITHIN;
-        while ends.iter().any(is_behind) && Instant::now() < deadline {
-            sleep(PAUSE).await;
-        }
+    if !topic.is_at_home() && acknowledged.is_any_uncertified() {
+        acknowledged.await_certificates().await;
         // The new blocks need their countersignatures too. The caller has been warned of whatever stays missing.
         let _ = MissingEvidence::await_topic(node, topic.id, Awaited::Countersignature).await;
     }
 
     let mut warnings = Vec::new();
-    for place @ (ledger, end) in ends {
+    for &(ledger, end) in &acknowledged.ends {
         let index = ledger.partition;
-        let cut = global.cut_at(ledger).next_offset;
+        let cut = node.global().cut_at(ledger).next_offset;
         if *offsets.start() < cut {
             warnings
                 .push(format!("the ledger of partition {index} is cut, so the receipt may lack offsets before {cut}"));
         }
-        if is_behind(&place) {
-            let first = certified(ledger);
+        if acknowledged.is_uncertified(ledger, end) {
+            let first = certified_end(node, ledger);
             warnings.push(format!(
                 "the receipt lacks partition {index} from offset {first} on, which is not certified yet"
             ));

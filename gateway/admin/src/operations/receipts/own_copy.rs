@@ -2,7 +2,7 @@
 //!
 //! Such a file needs no grant. The response has the same framing as a receipt with content.
 
-use super::coverage::await_offsets;
+use super::coverage::Acknowledged;
 use super::{BINARY, ExportOutcome, ending, piece};
 use crate::content::{TIMEOUT, charge_read, unread, unread_in};
 use crate::dispatch::{Call, Encoded, Request};
@@ -77,10 +77,10 @@ async fn send(
     };
     let file = Box::pin(own_file(exchange, ledger, Some(name.as_str()), *offset, false, TIMEOUT)).await;
     let (entry, manifest) = file.map_err(|refusal| unread_in(broker, ledger, refusal))?.ok_or_else(lacking)?;
-    // A file that was sent a moment ago is not on the global ledger yet. If it stays away, the next line fails.
-    let _ =
-        await_offsets(&broker.ledgers.consensus, &found.topic, None, &(entry.base_offset..=entry.base_offset)).await;
-    let batch = broker.ledgers.consensus.global().sent_at(ledger, entry.base_offset)?.ok_or_else(lacking)?;
+    let node = &broker.ledgers.consensus;
+    // A file that was sent a moment ago reaches the global ledger only once its block is certified.
+    Acknowledged::now(node, [ledger], &(entry.base_offset..=entry.base_offset)).await_certificates().await;
+    let batch = node.global().sent_at(ledger, entry.base_offset)?.ok_or_else(lacking)?;
     let mut content = Box::pin(OwnContent::open(exchange, ledger, &batch, &manifest)).await?.ok_or_else(lacking)?;
 
     // Write the audit line before any content leaves, since the user could break off the export after reading it.
