@@ -77,11 +77,12 @@ pub fn resolve(naming: &Naming, name: &str) -> Result<Meant, LookupError> {
     let found = match current.is_none().then(|| of_known_owner(naming, name)).flatten() {
         // A deleted topic of ours must not answer for the topics of that name which partners share with us now.
         Some(own) if is_our_plain_name(&own) && is_shared_by_several(naming, name) => {
-            only_partners_topic(naming, name).map_err(|mut ambiguity| {
-                ambiguity.topics.insert(0, own.clone());
-                ambiguity
-            })?;
-            Some(own)
+            match only_partners_topic(naming, name) {
+                Ok(_) => Some(own),
+                Err(Ambiguity { name, topics }) => {
+                    return Err(Ambiguity { name, topics: [vec![own], topics].concat() }.into());
+                }
+            }
         }
         Some(known) => Some(known),
         // A third party may have given a topic of its own another organisation's full name.

@@ -48,7 +48,8 @@ struct View {
     was_named: bool,
     /// Whether the client has been shown the real topic since, or told to ask for it.
     is_corrected: bool,
-    /// When the client last may have had records queued for the placeholder's partitions, as after a refused write.
+    /// The time of the last sign, such as a refused write, that the client still holds records for the placeholder's
+    /// partitions.
     queued_at: Option<Instant>,
     heard_at: Instant,
 }

@@ -351,7 +351,7 @@ fn grant(
     let earlier_end = removed.iter().filter_map(|rule| rule.until_ms).find(|end_ms| *end_ms > ledgers.now_ms());
     let end = match (until_ms, earlier_end) {
         (Some(end_ms), _) => format!("\nThe grant ends at {}", utc(end_ms)),
-        (None, Some(end_ms)) => format!("\nThe grant no longer ends at {}, and has no end", utc(end_ms)),
+        (None, Some(end_ms)) => format!("\nThe grant was to end at {}, and now has no end", utc(end_ms)),
         (None, None) => String::new(),
     };
     let done = done + &end + &unaccepted;

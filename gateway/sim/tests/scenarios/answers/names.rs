@@ -8,14 +8,21 @@ use waybill_sim::{Joining, Sim, scenario};
 
 const BOTH: &str = "(globex.invoices, initech.invoices)";
 
-/// acme buys from globex and initech, which both share a topic called `invoices` with it.
+const SUPPLIERS: [&str; 2] = ["globex", "initech"];
+
+/// A supplier joins, and shares a topic called `invoices` with acme.
+fn add_supplier(sim: &mut Sim, supplier: &'static str) {
+    sim.join(supplier, Joining::AsMember);
+    sim.create(supplier, "invoices", &[]);
+    sim.waybill(supplier, "access grant acme invoices");
+    sim.eventually("acme accepts", |sim| sim.try_waybill("acme", &format!("partner accept {supplier}")).result());
+}
+
+/// acme buys from globex and initech, and has received an invoice from each.
 fn hub(sim: &mut Sim) {
     sim.found("acme");
-    for supplier in ["globex", "initech"] {
-        sim.join(supplier, Joining::AsMember);
-        sim.create(supplier, "invoices", &[]);
-        sim.waybill(supplier, "access grant acme invoices");
-        sim.eventually("acme accepts", |sim| sim.try_waybill("acme", &format!("partner accept {supplier}")).result());
+    for supplier in SUPPLIERS {
+        add_supplier(sim, supplier);
         sim.send(supplier, "invoices", &format!("{supplier}-1=paid"));
         sim.says("acme", &format!("audit {supplier}.invoices"), "received by acme");
     }
@@ -79,13 +86,8 @@ fn a_name_that_two_suppliers_have_is_refused_by_every_command_and_route() {
 fn a_topic_of_ours_takes_the_suppliers_name_only_on_purpose_and_not_beyond_its_deletion() {
     scenario(|sim| {
         sim.found("acme");
-        for supplier in ["globex", "initech"] {
-            sim.join(supplier, Joining::AsMember);
-            sim.create(supplier, "invoices", &[]);
-            sim.waybill(supplier, "access grant acme invoices");
-            sim.eventually("acme accepts", |sim| {
-                sim.try_waybill("acme", &format!("partner accept {supplier}")).result()
-            });
+        for supplier in SUPPLIERS {
+            add_supplier(sim, supplier);
         }
         sim.says("acme", "topic list", "initech.invoices");
         fs::write("scan", "content").expect("a file of the run");

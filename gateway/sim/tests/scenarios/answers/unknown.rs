@@ -121,7 +121,7 @@ fn a_change_of_access_says_what_it_leaves_as_it_was() {
         sim.two_companies();
         sim.share("globex", "orders", &[BY_OWNER], &["acme"]);
         assert_has(&said(sim, "globex", "access grant acme orders --until 30d"), &["The grant ends at 20"]);
-        assert_has(&said(sim, "globex", "access grant acme orders"), &["The grant no longer ends at"]);
+        assert_has(&said(sim, "globex", "access grant acme orders"), &["The grant was to end at", "now has no end"]);
         sim.waybill("globex", "access offer orders --description all");
         sim.waybill("globex", "access offer orders --description one --to acme");
         assert_has(&said(sim, "globex", "access withdraw orders"), &["globex.orders is still offered to acme"]);
