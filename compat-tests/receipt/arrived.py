@@ -7,7 +7,7 @@ import re
 from base64 import b64decode
 from typing import BinaryIO
 
-from formats import TITLE_1, TITLE_2, TITLE_3
+from formats import BUNDLE_FORMATS, TITLE_1
 from wire import Invalid, require
 
 TEXT_BYTES_MAX = 64 << 20
@@ -16,8 +16,8 @@ OPENING = 'id="waybill-receipt">'
 
 def unwrap(file: BinaryIO) -> tuple[bytes, BinaryIO, bool]:
     """The receipt's first line, the rest of it, and whether it came in a certificate."""
-    start = file.read(len(TITLE_2))
-    if start[:-1] in (TITLE_2[:-1], TITLE_3[:-1]):
+    start = file.read(len(TITLE_1))
+    if start[:-1] + b"\n" in BUNDLE_FORMATS:
         return start, file, False
     whole = start + file.read(TEXT_BYTES_MAX)
     require(len(whole) <= TEXT_BYTES_MAX, "malformed", "the file is larger than any receipt in text")

@@ -89,15 +89,17 @@ def read_batch(data: Reader, offsets: range) -> list[Json]:
     return records
 
 
+def shown(raw: bytes) -> str | Json:
+    """A key, a value or a part of a header, as the JSON has it."""
+    try:
+        return raw.decode()
+    except UnicodeDecodeError:
+        return {"base64": b64encode(raw).decode()}
+
+
 def read_record(data: Reader, base_offset: int, base_ms: int, headers_max: int) -> Json:
     def part() -> str | Json | None:
-        if (length := data.zigzag()) == -1:
-            return None
-        raw = data.take(length)
-        try:
-            return raw.decode()
-        except UnicodeDecodeError:
-            return {"base64": b64encode(raw).decode()}
+        return None if (length := data.zigzag()) == -1 else shown(data.take(length))
 
     _attributes, timestamp_ms = data.take(1), min(max(base_ms + data.zigzag(), -(2**63)), 2**63 - 1)
     offset, key, value, count = base_offset + data.zigzag(), part(), part(), data.zigzag()

@@ -9,6 +9,7 @@ from functools import partial
 from itertools import groupby
 from typing import BinaryIO, TypeVar
 
+from chosen import Chosen, digests_in
 from content import Opened
 from crypto import merkle_root, sha256, tagged
 from keys import read_change
@@ -22,13 +23,16 @@ from wire import ORG, Invalid, Json, Reader, require, u32, u64
 T = TypeVar("T")
 U = TypeVar("U")
 
-TITLE_1, TITLE_2, TITLE_3 = b"waybill-receipt@v1\n", b"waybill-receipt@v2\n", b"waybill-receipt@v3\n"
+TITLE_1 = b"waybill-receipt@v1\n"
+BUNDLE_FORMATS = {f"waybill-receipt@v{number}\n".encode(): number for number in (2, 3, 4)}
+WHOLE_BATCH, CHOSEN_RECORDS = 1, 2
 TEXT_BYTES_MAX, FRAME_BYTES_MAX, CONTENT_BYTES_MAX, CLAIMS_MAX = 1 << 20, 4 << 20, 128 << 20, 256
 NUMBER = "(0|[1-9][0-9]{0,19})"
 HEX = "[0-9a-f]"
 DIGEST = "([A-Za-z0-9+/]{43}=)"
 ENTRY_START = 8 + 8 + 1 + 32 + 4 + 8 + 8 + 4 + 32  # In a leaf, after height, time and header.
 NOT_IN_TREE = "an entry is not in the checkpoint's tree"
+ROOTS_TOO_EARLY = "only format 4 can have roots over records"
 OTHER_NETWORK = "the receipt is of another network than the genesis"
 
 
@@ -163,6 +167,7 @@ def read_text(file: bytes, genesis: Genesis, required: RequiredRoots) -> Json:
     text.take("")
     require(text.position == len(text.text), "malformed", "text follows the last checkpoint")
     story = tell(topic, int(offset), int(offset), [proof.verify(ledger, checkpoint) for _, proof in sections])
+    require(all(digests_in(leaf) is None for leaf in story.events.values()), "malformed", ROOTS_TOO_EARLY)
     require([label for label, _ in sections] == list(story.events), "statement", "a label does not fit its entry")
     check_inclusions([(story, [proof.index for _, proof in sections])], inclusions)
     required.check(story.roots())
@@ -253,17 +258,18 @@ class Frames:
         return Reader(body)
 
 
-def read_contents(frames: Frames, stories: list[Story]) -> Iterator[Json]:
+def read_contents(frames: Frames, stories: list[Story], version: int) -> Iterator[Json]:
     """What the batches after a section add to each of its stories."""
     for _, group in groupby(stories, lambda story: story.batch):
         of_batch, data = list(group), frames.read(CONTENT_BYTES_MAX)
-        opened = Opened(data, of_batch[0]) if data.boolean() else None
+        kind = data.tag(0, WHOLE_BATCH, CHOSEN_RECORDS) if version == 4 else data.tag(0, WHOLE_BATCH)
+        opened = Opened(data, of_batch[0]) if kind == WHOLE_BATCH else Chosen(data, of_batch) if kind else None
         data.finish()
         yield from (opened.to_json(story) if opened else {} for story in of_batch)
 
 
-def read_bundle(file: BinaryIO, genesis: Genesis, required: RequiredRoots, *, has_content: bool) -> Iterator[Json]:
-    """Verifies what follows the title of format 2 or 3, one frame at a time."""
+def read_bundle(file: BinaryIO, genesis: Genesis, required: RequiredRoots, version: int) -> Iterator[Json]:
+    """Verifies what follows the title of format 2, 3 or 4, one frame at a time."""
     frames = Frames(file)
     head = frames.read()
     require(head.digest() == genesis.network, "network", OTHER_NETWORK)
@@ -286,6 +292,7 @@ def read_bundle(file: BinaryIO, genesis: Genesis, required: RequiredRoots, *, ha
         for _ in range(data.u32()):
             read_step(data, ledger)
         checkpoint, witnesses, leaves = read_certified(data, ledger)
+        require(version == 4 or all(digests_in(leaf) is None for leaf in leaves.values()), "malformed", ROOTS_TOO_EARLY)
         claims = [(data.offsets(), data.many(data.u64)) for _ in range(data.u32())]
         countersignatures, inclusions = read_trailing(data, read_countersignature, read_inclusion)
         countersigners = ledger.countersigners(checkpoint, countersignatures)
@@ -297,7 +304,7 @@ def read_bundle(file: BinaryIO, genesis: Genesis, required: RequiredRoots, *, ha
             reached = partition, last
             stories.append(tell(topic, first, last, [leaves[index] for index in indices]))
         check_inclusions([(story, indices) for story, (_, indices) in zip(stories, claims)], inclusions)
-        for story, content in zip(stories, read_contents(frames, stories) if has_content else [{}] * len(stories)):
+        for story, content in zip(stories, read_contents(frames, stories, version) if version > 2 else [{}] * len(stories)):
             required.check(story.roots())
             yield story.to_json(topic, ledger, witnesses, countersigners) | content
     require(ledger, "malformed", "the file has no evidence")

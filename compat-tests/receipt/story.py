@@ -30,6 +30,8 @@ LEVELS = [
     "checked",
     "dropped",
     "rechecked",
+    "itemised",
+    "re-itemised",
 ]
 FAILED_CHECK = 5
 TXN_EXPIRED = Outcome(REJECTED, 14)

@@ -51,6 +51,7 @@ class Report:
     files: list[int] = field(default_factory=list)
     payloads: list[tuple[range, bytes]] = field(default_factory=list)  # Rewritten batches, and their new commitments.
     batches: BatchesRoot | None = None
+    digests: list[bytes] | None = None  # Of roots over the records of batches.
 
 
 class Marker(NamedTuple):
@@ -184,6 +185,11 @@ def read_receive_again(data: Reader) -> Report:
     return replace(read_receive_batches(data), level="rechecked")
 
 
+def read_record_roots(data: Reader) -> Report:
+    offsets, revision = data.offsets(), data.u32()
+    return Report("re-itemised" if revision else "itemised", ranges=[offsets], digests=data.many(data.digest))
+
+
 def read_commit(data: Reader) -> Report:
     _group, position = data.digest(), data.i64()
     return Report("committed", ranges=[(0, position - 1)])
@@ -314,6 +320,7 @@ READERS: dict[int, Callable[[Reader], Transaction]] = {
     42: read_files_checked,
     44: read_receive_batches,
     45: read_receive_again,
+    46: read_record_roots,
 }
 
 

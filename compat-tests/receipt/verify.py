@@ -35,10 +35,10 @@ def stories(arrived: BinaryIO, genesis: Genesis, required: RequiredRoots) -> Ite
         print("PAGE NOT CHECKED: this verifier reads the certificate's receipt, and not the text that it displays.", file=sys.stderr)
     if title == formats.TITLE_1:
         yield formats.read_text(title + file.read(formats.TEXT_BYTES_MAX), genesis, required)
-    elif title in (formats.TITLE_2, formats.TITLE_3):
-        yield from formats.read_bundle(file, genesis, required, has_content=title == formats.TITLE_3)
+    elif title in formats.BUNDLE_FORMATS:
+        yield from formats.read_bundle(file, genesis, required, formats.BUNDLE_FORMATS[title])
     else:
-        raise Invalid("malformed", "its first line is neither waybill-receipt@v1 nor waybill-receipt@v2 or @v3")
+        raise Invalid("malformed", "its first line is neither waybill-receipt@v1 nor waybill-receipt@v2, @v3 or @v4")
     required.finish()
 
 
@@ -88,15 +88,16 @@ def print_parties(story: Json) -> None:
     if "content" not in story and "file" not in story:
         shown = {"sent", "rewritten"}
     sender, certified = sent["organisation"], {party["organisation"] for party in story["parties"]}
+    is_chosen = "chosen_from" in story.get("content", {})  # Then each receiver has signed for the records themselves.
     for org, signed in forms.items():
-        if not shown.intersection(signed if shown == {"rewritten"} else signed[:1]):
+        if not is_chosen and not shown.intersection(signed if shown == {"rewritten"} else signed[:1]):
             if signed[0] == "offsets":
                 print(f"  ONLY OFFSETS: {org} signed for offsets. Which content they had rests on the replicas and witnesses")
             else:
                 print(f"  ANOTHER FORM: {org} signed for the batch before or after a rewrite, and not as it is shown")
         elif certified >= {sender, org}:
             print(f"  which bytes {sender} sent, and that {org} received them, rests on the keys of these two alone")
-        has_read = any((event["level"], event["organisation"]) == ("checked", org) for event in story["events"])
+        has_read = is_chosen or any((event["level"], event["organisation"]) == ("checked", org) for event in story["events"])
         if sent["details"]["sealed"] and not has_read:
             print(f"  ONLY CIPHERTEXT: the batch is sealed, and the signature of {org} does not prove that it had the key")
     if story["txn_end_missing"]:

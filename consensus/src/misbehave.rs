@@ -36,6 +36,8 @@ pub const MISDIRECT_TAKEOVER: Misdeed = Misdeed("misdirect-takeover");
 pub const WITHHOLD_RECEIPTS: Misdeed = Misdeed("withhold-receipts");
 /// Does not sign again for a batch whose rewrite it has checked.
 pub const WITHHOLD_RECHECKS: Misdeed = Misdeed("withhold-rechecks");
+/// Does not sign for the single records of batches.
+pub const WITHHOLD_RECORD_ROOTS: Misdeed = Misdeed("withhold-record-roots");
 /// Does not confirm the erasures that it has carried out.
 pub const WITHHOLD_CONFIRMATIONS: Misdeed = Misdeed("withhold-confirmations");
 
@@ -60,6 +62,7 @@ pub(crate) fn withholds(entry: &LedgerEntry) -> bool {
     match entry {
         LedgerEntry::Receive(_) => WITHHOLD_RECEIPTS.is_on(),
         LedgerEntry::ReceiveAgain(_) => WITHHOLD_RECHECKS.is_on(),
+        LedgerEntry::RecordRoots(_) => WITHHOLD_RECORD_ROOTS.is_on(),
         LedgerEntry::Destroy(_) => WITHHOLD_CONFIRMATIONS.is_on(),
         _ => false,
     }

@@ -31,6 +31,8 @@ pub struct Progress {
     pub cleaned: Notes,
     /// The last block whose receipts are checked.
     pub checked: Notes,
+    /// How far we have signed for the single records of batches.
+    pub itemised: Notes,
     /// The first offset whose batch may have been neither received nor claimed as not served.
     pub awaited: Notes,
     /// The position from which payloads may be missing here.
@@ -132,6 +134,7 @@ impl Progress {
             expired: open("expired")?,
             cleaned: open("cleaned")?,
             checked: open("checked")?,
+            itemised: open("itemised")?,
             awaited: open("awaited")?,
             filled: open("filled")?,
             copied: open("copied")?,

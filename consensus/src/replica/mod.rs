@@ -330,7 +330,10 @@ impl ReplicaHandle {
         if bytes > ENTRY_BYTES_MAX {
             return Err(SubmitError::TooLarge(bytes));
         }
-        let is_evidence = matches!(entry, LedgerEntry::Retrieve(_) | LedgerEntry::Receive(_) | LedgerEntry::Commit(_));
+        let is_evidence = matches!(
+            entry,
+            LedgerEntry::Retrieve(_) | LedgerEntry::Receive(_) | LedgerEntry::Commit(_) | LedgerEntry::RecordRoots(_)
+        );
         let (submission, executed) = Submission::new(entry);
         match self
             .submissions

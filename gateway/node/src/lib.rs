@@ -44,6 +44,7 @@
 //! | [`feeds`] | what we expect of the topics that we read, and whether consumers see who sent each batch |
 //! | `choices` | changing one of our choices as the reader of a topic, without undoing another |
 //! | [`delivery`] | permission checks, evidence and claims |
+//! | [`record_roots`] | signing for each record of a batch, so that a receipt can prove it alone |
 //! | [`hurrying`] | when deferred evidence must be flushed, and how missing evidence is reported |
 //! | [`contracts`] | topics' own contracts, and the batches that they quarantine |
 //! | [`deletion`] | retention, compaction, erasure and cutting ledgers |
@@ -69,6 +70,7 @@
 //! | [`data_dir`] | whether a data directory is free, writable, and of this network |
 //! | [`log_limiter`] | keeping recurring events from flooding the log |
 //! | `newest` | how far the network's ledgers have come |
+//! | `turns` | sharing threads fairly among the partners that cause work on payloads |
 //! | `retry` | when to retry work that could not be finished |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
@@ -113,10 +115,12 @@ pub mod payloads;
 pub mod policy;
 pub mod received;
 pub mod reconcile;
+pub mod record_roots;
 pub mod registry;
 mod retry;
 pub mod rivals;
 pub mod siblings;
+mod turns;
 pub mod unarchived;
 pub mod wanted;
 pub mod whereabouts;

@@ -31,6 +31,7 @@ const MISDEEDS: &[Misdeed] = &[
     consensus::MISDIRECT_TAKEOVER,
     consensus::WITHHOLD_RECEIPTS,
     consensus::WITHHOLD_RECHECKS,
+    consensus::WITHHOLD_RECORD_ROOTS,
     consensus::WITHHOLD_CONFIRMATIONS,
     connector::SERVE_WRONG_BYTES,
     connector::REFUSE_PULLS,

@@ -95,6 +95,8 @@ fn tree_size(global: &GlobalLedger, ledger: LedgerId) -> u64 {
 /// Why a batch's receipt is written. If several causes apply, the greatest is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
+    /// A party has signed for the batch's single records. That changes the batch's file of roots, and not its receipt.
+    Itemised,
     /// A witness has countersigned since the receipt was written.
     Countersigned,
     /// There is further evidence, such as a refusal or an erasure.
@@ -121,7 +123,8 @@ codec_enum!(Cause {
     5 => Rewritten,
     6 => Checked,
     7 => Reached,
-    8 => Stored
+    8 => Stored,
+    9 => Itemised
 });
 
 /// A batch whose receipt is to be written. For a file, only the manifest gets a receipt.
@@ -334,6 +337,7 @@ impl Cursor {
         let cause = match level {
             Level::Checked if org == *us => Cause::Checked,
             Level::Checked | Level::Received => Cause::Signed,
+            Level::Itemised | Level::ReItemised => Cause::Itemised,
             _ => Cause::Reported,
         };
         let (reached_from, reached_leaves) = self.reached;
@@ -343,7 +347,8 @@ impl Cursor {
             last: covered.last.min(end - 1),
             cause,
             leaf_index: covered.leaf_index,
-            is_of_others: !level.concerns(&org, Some(us)),
+            // The sender's root concerns every receiver, and a range does not say who sent its batches.
+            is_of_others: !level.concerns(&org, Some(us)) && !level.is_of_record_roots(),
         })
     }
 

@@ -1,8 +1,9 @@
 //! This module fuzzes the files that one organisation is given by another, such as receipts and the genesis.
 
-use crate::receipt::content_fixture::{Stocked, bundle, manifest, read};
+use crate::receipt::content_fixture::{Stocked, bundle, manifest, read, with_record_roots};
 use crate::receipt::{
-    Arrived, Extent, ReadBatch, Receipt, Summary, export, export_fork, stories, verify, verify_fork, with_checksums,
+    Arrived, Content, Extent, ReadBatch, Receipt, Summary, export, export_fork, stories, verify, verify_fork,
+    with_checksums,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use std::sync::LazyLock;
@@ -11,6 +12,7 @@ use waybill_ledger::fork::Fork;
 use waybill_ledger::fuzzing::{STORY, with_archive};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::manifest::Manifest;
+use waybill_types::content::Record;
 use waybill_types::digest::Hasher;
 use waybill_types::fuzzing::{Target, canonical};
 use waybill_types::{Checkpoint, Codec, Offset};
@@ -20,7 +22,8 @@ pub const TARGETS: [Target; 2] = [RECEIPT, GENESIS];
 
 /// A receipt. Where the first byte is `1`, the digest in its last line is put right; where it is `2`, a bundle's
 /// checksums are; where it is `3`, the bundle's frames are read as those of a fork, and where it is `4`, as those of
-/// format 3. After `5` comes a manifest, and after `6` a file as it arrives by mail.
+/// format 3. After `5` comes a manifest, and after `6` a file as it arrives by mail. After `7` come the frames of
+/// format 4.
 const RECEIPT: Target =
     Target { name: "ledger_receipt", run: run_receipt, seeds: receipt_seeds, memory_bytes: (1 << 20, 256) };
 
@@ -35,6 +38,9 @@ fn run_receipt(input: &[u8]) -> bool {
     }
     if *mode == b'4' {
         return run_content(&[b"waybill-receipt@v3\n", &with_checksums(text)["waybill-receipt@v2\n".len()..]].concat());
+    }
+    if *mode == b'7' {
+        return run_records(&[b"waybill-receipt@v4\n", &with_checksums(text)["waybill-receipt@v2\n".len()..]].concat());
     }
     if *mode == b'5' {
         let Ok(parsed) = Manifest::parse(manifest().name.as_bytes(), text) else { return false };
@@ -95,6 +101,20 @@ fn run_content(file: &[u8]) -> bool {
     })
 }
 
+fn run_records(file: &[u8]) -> bool {
+    static GENESIS: LazyLock<Genesis> = LazyLock::new(with_record_roots);
+    let Ok(stories) = stories(file, &GENESIS) else { return false };
+    stories.reading(read).all(|story| {
+        let Ok(story) = story else { return false };
+        if let Some(Content::Sent(records)) = &story.content {
+            let is_sent =
+                |record: &Record| record.value == Some(format!("40 bolts for customer {}", record.offset).into());
+            assert!(records.iter().all(is_sent), "only what was sent is proved");
+        }
+        story.to_json().is_object()
+    })
+}
+
 fn receipt_seeds() -> Vec<Vec<u8>> {
     let (system, orders): &(Chain, Chain) = &STORY;
     let exported = |offset: Offset| export(&four(), system, orders, "orders", offset).ok();
@@ -113,6 +133,8 @@ fn receipt_seeds() -> Vec<Vec<u8>> {
         let file = with_archive(|archive| stocked(archive).export(0..=Offset::MAX, Extent::Exact));
         [b"4", &file.unwrap_or_default()[..]].concat()
     });
+    let chosen = with_archive(|archive| Stocked::itemised(archive).export(1..=2, Extent::Exact));
+    let chosen = [b"7", &chosen.unwrap_or_default()[..]].concat();
     let page = format!("6<pre id=\"waybill-receipt\">\r\n{}\r\n</pre>", STANDARD.encode(&bundle));
     let mailed = [page, format!("6\u{feff}{}", receipts[0].to_text().replace('\n', "\r\n"))].map(String::into_bytes);
     receipts
@@ -122,6 +144,7 @@ fn receipt_seeds() -> Vec<Vec<u8>> {
         .chain([[b"2", &bundle[..]].concat(), fork])
         .chain(contents)
         .chain(mailed)
+        .chain([chosen])
         .chain([[b"5", manifest().padded().trim_ascii_end()].concat()])
         .collect()
 }

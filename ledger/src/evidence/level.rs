@@ -66,6 +66,10 @@ pub enum Level {
     Dropped = 20,
     /// After compaction or an erasure, the receiver has compared the rewritten batch with its copy, and signed for it.
     Rechecked = 21,
+    /// The organisation has signed a root over the batch's records, as they were sent.
+    Itemised = 22,
+    /// The organisation has signed a root over the records that compaction or an erasure has left in the batch.
+    ReItemised = 23,
 }
 
 impl Level {
@@ -98,6 +102,17 @@ impl Level {
     /// Whether evidence of this level says how the batch's transaction has ended.
     pub const fn is_of_txn(self) -> bool {
         matches!(self, Level::TxnCommitted | Level::TxnAborted | Level::TxnContradicted)
+    }
+
+    /// Whether evidence of this level is a root over records. Only receipts of format 4 have such evidence, because
+    /// earlier verifiers refuse an entry that they do not know.
+    pub const fn is_of_record_roots(self) -> bool {
+        matches!(self, Level::Itemised | Level::ReItemised)
+    }
+
+    /// Returns the level of a root over the records that a batch had after this many rewrites.
+    pub const fn of_record_roots(revision: u32) -> Self {
+        if revision == 0 { Level::Itemised } else { Level::ReItemised }
     }
 
     /// Whether evidence of this level counts only if the batch's sender gives it.

@@ -6,6 +6,7 @@ mod inclusion;
 mod level;
 pub mod path;
 mod proof;
+mod record_tree;
 mod report;
 mod source;
 
@@ -13,5 +14,6 @@ pub use inclusion::{Included, Inclusion, signed_batches};
 pub use level::Level;
 pub use proof::{BAD_SIGNATURE, NOT_IN_ENVELOPE, NOT_IN_TREE, signer};
 pub use proof::{Proof, SignedLeaf};
+pub use record_tree::{ChosenRecord, ChosenRecords, RecordTree};
 pub use report::{About, Report};
 pub use source::{Deliveries, LedgerSource, SourceError, SystemSource};

@@ -40,6 +40,9 @@ impl<'a> Report<'a> {
             LedgerEntry::Retrieve(served) => (Level::Retrieved, &served.receiver, Offsets(served.first, served.last)),
             LedgerEntry::Receive(receive) => (Level::Received, actor, Offsets(receive.first, receive.last)),
             LedgerEntry::ReceiveAgain(again) => (Level::Rechecked, actor, Offsets(again.first, again.last)),
+            LedgerEntry::RecordRoots(roots) => {
+                (Level::of_record_roots(roots.revision), actor, Offsets(roots.first, roots.last))
+            }
             LedgerEntry::FilesChecked(checked) => (Level::Checked, actor, Offsets(checked.first, checked.last)),
             LedgerEntry::Commit(commit) => (Level::Committed, actor, Offsets(0, commit.offset.saturating_sub(1))),
             LedgerEntry::Refuse(refuse) => {

@@ -2,7 +2,7 @@
 //!
 //! A *track* holds one organisation's evidence of one level: disjoint ranges of offsets, each with the first leaf that
 //! reported it. A report only adds offsets that no earlier report covered, so an offset's evidence takes one lookup to
-//! find. That evidence never changes, except for [`Level::Rechecked`].
+//! find. That evidence never changes, except for [`Level::Rechecked`] and [`Level::ReItemised`].
 
 use super::keys::{Key, Track};
 use super::stage::{Stage, stored};
@@ -89,10 +89,18 @@ pub struct Covered {
     pub leaf_index: u64,
     /// The executed time of the leaf's block, in milliseconds since 1970.
     pub time_ms: u64,
-    /// For a refusal or a drop, the reason's number. For a recheck, the batch's revision. Otherwise 0.
+    /// For a refusal or a drop, the reason's number. For evidence about a rewritten batch, its revision.
+    /// Otherwise 0.
     pub reason: u16,
 }
 codec_struct!(Covered { first, last, leaf_index, time_ms, reason });
+
+impl Covered {
+    /// Returns what `reason` is for evidence about a batch that has been rewritten this many times.
+    pub fn revision(rewrites: u32) -> u16 {
+        u16::try_from(rewrites).unwrap_or(u16::MAX)
+    }
+}
 
 /// Puts the leaves of one ledger into the indices.
 pub(super) struct Indexer<'a> {
@@ -151,8 +159,11 @@ impl<'a> Indexer<'a> {
             }
             (LedgerEntry::ReceiveAgain(again), Outcome::Recorded) => {
                 let track = Track { level: Level::Rechecked, org: actor, by: None };
-                let revision = u16::try_from(again.batches.revision).unwrap_or(u16::MAX);
-                self.recheck(stage, track, covered(again.first..=again.last, revision))
+                self.revise(stage, track, covered(again.first..=again.last, Covered::revision(again.batches.revision)))
+            }
+            (LedgerEntry::RecordRoots(roots), Outcome::Recorded) if roots.revision > 0 => {
+                let track = Track { level: Level::ReItemised, org: actor, by: None };
+                self.revise(stage, track, covered(roots.first..=roots.last, Covered::revision(roots.revision)))
             }
             (entry, _) => {
                 let Some(Report { level, org, about, is_senders_word }) = Report::of(leaf, actor) else {
@@ -203,9 +214,9 @@ impl<'a> Indexer<'a> {
         Ok(())
     }
 
-    /// Indexes a recheck of one batch. Only a batch's newest payload can be shown, so the first report of the highest
-    /// revision replaces any other.
-    fn recheck(&self, stage: &mut Stage<'_>, track: Track<'_>, range: Covered) -> Result<(), StoreError> {
+    /// Indexes evidence about one rewritten batch. Only a batch's newest payload can be shown, so the first report of
+    /// the highest revision replaces any other.
+    fn revise(&self, stage: &mut Stage<'_>, track: Track<'_>, range: Covered) -> Result<(), StoreError> {
         let is_a_batch =
             sent_at(stage, self.ledger, range.first)?.is_some_and(|it| it.offsets() == (range.first..=range.last));
         let key = Key::Delivered(self.ledger, track, range.first);
@@ -426,7 +437,18 @@ impl GlobalLedger {
         if self.row(ledger).is_none_or(|row| row.tip.next_offset <= *offsets.start()) {
             return Ok(Vec::new());
         }
-        self.ranges(ledger, Track { level: Level::Received, org, by: None }, offsets, usize::MAX)
+        self.all_stated(ledger, Level::Received, org, offsets)
+    }
+
+    /// The ranges among these offsets that an organisation's own evidence of one level covers, in order.
+    pub fn all_stated(
+        &self,
+        ledger: LedgerId,
+        level: Level,
+        org: &OrgId,
+        offsets: RangeInclusive<Offset>,
+    ) -> Result<Vec<Covered>, StoreError> {
+        self.ranges(ledger, Track { level, org, by: None }, offsets, usize::MAX)
     }
 
     /// An organisation's own evidence of one level about the batch at an offset.

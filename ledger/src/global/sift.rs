@@ -96,9 +96,9 @@ impl Sift<'_> {
         let mut own: Vec<_> = batches.iter().filter(|batch| batch.sender == *self.org).collect();
         let senders: BTreeSet<_> =
             batches.iter().map(|batch| &batch.sender).filter(|sender| *sender != self.org).collect();
-        for (sender, level) in
-            senders.into_iter().flat_map(|sender| Level::VARIANTS.iter().map(move |&level| (sender, level)))
-        {
+        // An entry with roots over records may span batches that we never had.
+        let levels = || Level::VARIANTS.iter().filter(|level| !level.is_of_record_roots());
+        for (sender, level) in senders.into_iter().flat_map(|sender| levels().map(move |&level| (sender, level))) {
             let track = Track { level, org: self.org, by: level.is_senders_word().then_some(sender) };
             for Covered { first, last, .. } in self.global.ranges(self.ledger, track, offsets.clone(), usize::MAX)? {
                 let from_first = &batches[batches.partition_point(|batch| *batch.offsets().end() < first)..];

@@ -4,13 +4,14 @@
 
 use super::keys::Track;
 use super::{Covered, LedgerView, SentBatch, StoreError};
-use crate::evidence::{Level, SourceError};
+use crate::evidence::{LedgerSource, Level, SourceError};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use strum::VariantArray;
 use waybill_types::{Offset, OrgId};
 
 /// Consecutive offsets of one batch that have the same evidence.
+#[derive(Clone)]
 pub struct Span {
     /// The batch that contains the span.
     pub batch: SentBatch,
@@ -38,8 +39,7 @@ impl LedgerView<'_> {
         let (mut next, last) = offsets.into_inner();
         let batches = self.global.row_sent_from(self.ledger, next, count)?;
         let Some(first) = batches.first() else { return Ok(Vec::new()) };
-        // No inclusion path crosses a gap.
-        let leaves_end = self.gap_after(first.leaf_index)?.map_or(u64::MAX, |gap| gap.tree.size());
+        let leaves_end = self.leaves_end(first)?;
         let system = self.global.system();
         let mut spans = Vec::new();
         let mut by_sender = BTreeMap::new();
@@ -60,6 +60,22 @@ impl LedgerView<'_> {
         Ok(spans)
     }
 
+    /// Returns the leaf in which an organisation has signed a root over a batch's records, if one certificate can prove
+    /// it together with the batch. Spans leave such evidence out, because only receipts of format 4 may have it.
+    pub fn record_roots(&self, batch: &SentBatch, level: Level, org: &OrgId) -> Result<Option<u64>, SourceError> {
+        debug_assert!(level.is_of_record_roots(), "spans have all other evidence");
+        let Some(signed) = self.global.stated(self.ledger, level, org, batch.base_offset)? else { return Ok(None) };
+        let is_provable = signed.last >= *batch.offsets().end()
+            && (batch.leaf_index..self.leaves_end(batch)?).contains(&signed.leaf_index)
+            && self.certificate_covering(signed.leaf_index)?.is_some();
+        Ok(is_provable.then_some(signed.leaf_index))
+    }
+
+    /// Returns the first leaf that cannot be proved together with a batch, because no inclusion path crosses a gap.
+    fn leaves_end(&self, batch: &SentBatch) -> Result<u64, SourceError> {
+        Ok(self.gap_after(batch.leaf_index)?.map_or(u64::MAX, |gap| gap.tree.size()))
+    }
+
     /// The tracks that apply to a sender's batches and overlap these offsets.
     fn positions<'a>(
         &self,
@@ -75,7 +91,8 @@ impl LedgerView<'_> {
                     by: level.is_senders_word().then_some(sender),
                 })
             })
-            .filter(|track| !matches!(track.level, Level::Sent | Level::Dropped) && !track.level.is_of_txn());
+            .filter(|track| !matches!(track.level, Level::Sent | Level::Dropped))
+            .filter(|track| !track.level.is_of_txn() && !track.level.is_of_record_roots());
         // A sender's erasures of its own records are on a separate track from the owner's erasures of whole batches.
         let own_erasures = Track { level: Level::Erased, org: sender, by: Some(sender) };
         let mut positions = Vec::new();

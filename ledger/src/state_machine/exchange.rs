@@ -20,8 +20,8 @@ use waybill_types::codec::{Codec, DecodeError, Reader, decode_items};
 use waybill_types::conditions::{Decide, Sealing};
 use waybill_types::digest::Hasher;
 use waybill_types::entry::{
-    Advance, ApplyRetention, Commit, Config, Destroy, Erase, Receive, ReceiveAgain, Refuse, Retrieve, Rewrite,
-    SendEntry,
+    Advance, ApplyRetention, Commit, Config, Destroy, Erase, Receive, ReceiveAgain, RecordRoots, Refuse, Retrieve,
+    Rewrite, SendEntry,
 };
 use waybill_types::files::{DropFiles, FilesChecked, PIECE_BYTES_MAX, Piece, PieceKind};
 use waybill_types::receive::BatchesRoot;
@@ -223,6 +223,7 @@ impl Exchange {
             LedgerEntry::Retrieve(retrieve) => recorded(self.retrieve(call, &rights, retrieve)),
             LedgerEntry::Receive(receive) => recorded(self.receive(call, &rights, receive)),
             LedgerEntry::ReceiveAgain(again) => recorded(self.receive_again(call, &rights, again)),
+            LedgerEntry::RecordRoots(roots) => recorded(self.record_roots(call, &rights, roots)),
             LedgerEntry::Commit(commit) => recorded(self.commit(call, &rights, commit)),
             LedgerEntry::Refuse(refuse) => recorded(self.refuse(call, &rights, refuse)),
             LedgerEntry::Dispute(dispute) => recorded(self.dispute(call, &rights, dispute)),
@@ -509,6 +510,15 @@ impl Exchange {
         }
         check_range(call, again.first, again.last)?;
         if again.batches.count == 1 && again.batches.revision > 0 { Ok(()) } else { Err(Rejection::Invalid) }
+    }
+
+    /// The replicas have no payloads, so they cannot check the digests. A false one harms only its signer's own proof.
+    fn record_roots(&self, call: &Call, rights: &Rights, roots: &RecordRoots) -> Result<(), Rejection> {
+        if !rights.reads && !self.senders.contains(&rights.org) && !self.could_read(&rights.org, roots.last) {
+            return Err(Rejection::NotAuthorised);
+        }
+        check_range(call, roots.first, roots.last)?;
+        if roots.is_within_limits() && !self.config.has_files { Ok(()) } else { Err(Rejection::Invalid) }
     }
 
     fn dispute(&self, call: &Call, rights: &Rights, dispute: &Dispute) -> Result<(), Rejection> {

@@ -22,6 +22,7 @@ use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 use bytes::Bytes;
 
 pub use crate::receive::{Receive, ReceiveAgain};
+pub use crate::record_roots::RecordRoots;
 pub use crate::request::Retrieve;
 pub use crate::system::{
     AddPartitions, Beginning, Consent, CreateTopic, Founders, MovePartitions, Numbered, Policy, PublishTopic,
@@ -90,6 +91,8 @@ pub enum LedgerEntry {
     ApplyRetention(ApplyRetention),
     /// A receiver has checked a batch that was rewritten after an erasure.
     ReceiveAgain(ReceiveAgain),
+    /// A sender or a receiver signs for each record of some batches separately.
+    RecordRoots(RecordRoots),
 }
 // `Receive` writes its own tag, which is 3 or 44.
 codec_enum!(LedgerEntry {
@@ -118,7 +121,8 @@ codec_enum!(LedgerEntry {
     41 => DropFiles(it),
     42 => FilesChecked(it),
     43 => ApplyRetention(it),
-    45 => ReceiveAgain(it);
+    45 => ReceiveAgain(it),
+    46 => RecordRoots(it);
     ..Receive(Receive)
 });
 

@@ -464,6 +464,7 @@ pub fn sample_entries() -> Vec<LedgerEntry> {
         LedgerEntry::ApplyRetention(crate::entry::ApplyRetention { log_start: 1, as_of_ms: 1 }),
         LedgerEntry::Receive(Receive { first: 0, last: 2, salts: digest, batches: Some(batches) }),
         LedgerEntry::ReceiveAgain(crate::entry::ReceiveAgain { first: 0, last: 2, salts: digest, batches }),
+        LedgerEntry::RecordRoots(crate::entry::RecordRoots { first: 0, last: 2, revision: 0, digests: vec![digest] }),
         LedgerEntry::System(SystemChange::PublishCard(Box::new(crate::card::SignedCard {
             card: crate::card::Card {
                 org: org("acme"),

@@ -40,6 +40,7 @@
 //! | [`files`] | the pieces of a file, and the entries that drop it or sign for it |
 //! | [`sealing`] | the flags of encrypted batches |
 //! | [`receive`] | what a receiver signs for |
+//! | `record_roots` | what a party signs so that single records can be proved, which [`entry`] exports |
 //! | [`request`], [`claims`] | a receiver's signed request; demands, claims of non-delivery, disputes |
 //! | [`envelope`] | signed groups of entries, and their execution order |
 //! | [`block`], `header` | sequenced bodies, derived headers, outcomes, Merkle leaves |
@@ -88,6 +89,7 @@ mod needs;
 pub mod network;
 pub mod plural;
 pub mod receive;
+mod record_roots;
 pub mod request;
 pub mod rules;
 pub mod sealing;

@@ -37,7 +37,7 @@ impl Rules {
             LedgerEntry::System(
                 SystemChange::PublishCard(_) | SystemChange::HideMembers(_) | SystemChange::OfferTo(_),
             ) => return Rules::FOURTH,
-            LedgerEntry::System(SystemChange::RepeatTopic(_)) => return Rules::FIFTH,
+            LedgerEntry::System(SystemChange::RepeatTopic(_)) | LedgerEntry::RecordRoots(_) => return Rules::FIFTH,
             LedgerEntry::ApplyRetention(_) | LedgerEntry::ReceiveAgain(_) => return Rules::FOURTH,
             LedgerEntry::Receive(receive) if receive.batches.is_some() => return Rules::FOURTH,
             LedgerEntry::TakeOver(takeover) if takeover.has_options() => return Rules::FOURTH,

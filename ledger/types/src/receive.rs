@@ -137,7 +137,7 @@ mod tests {
             assert_eq!(Rules::of(&entry), rules);
             assert_eq!(Codec::from_bytes(&entry.to_bytes()), Ok(entry));
         }
-        assert_eq!(LedgerEntry::from_bytes(&[46][..].into()), Err(DecodeError::UnknownTag(46)));
+        assert_eq!(LedgerEntry::from_bytes(&[47][..].into()), Err(DecodeError::UnknownTag(47)));
     }
 
     #[test]

@@ -28,7 +28,8 @@
 //! - **0.5** adds: rewrites are copied before they are sequenced; a node that is asked for its deferred evidence
 //!   reports when that evidence is not sequenced in time; a reader's choices change one at a time; a node gives its
 //!   organisation's other nodes the blocks of deleted topics; organisations keep their own decisions, and repeat the
-//!   topics that a takeover has left out; a former reader shows its branch to a successor; alerts are marked as over.
+//!   topics that a takeover has left out; a former reader shows its branch to a successor; alerts are marked as over;
+//!   senders and receivers sign for single records.
 //!
 //! # How a ledger switches to newer rules
 //! The ledger's replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of
@@ -390,6 +391,11 @@ impl Rules {
     /// An organisation's ledger keeps what the organisation has decided on the system ledger, and an owner can repeat a
     /// topic that a takeover has left out.
     pub fn keep_decisions(self) -> bool {
+        self >= Rules::FIFTH
+    }
+
+    /// Senders and receivers sign [roots over the records](crate::entry::RecordRoots) of each batch.
+    pub fn know_record_roots(self) -> bool {
         self >= Rules::FIFTH
     }
 

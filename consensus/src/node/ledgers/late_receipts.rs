@@ -24,7 +24,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_identity::{Identity, Peer};
 use waybill_ledger::evidence::Level;
-use waybill_ledger::global::{GlobalLedger, StoreError};
+use waybill_ledger::global::{Covered, GlobalLedger, StoreError};
 use waybill_ledger::partition::{ReadError, Reader};
 use waybill_ledger::state_machine::may_read;
 use waybill_links::{Peers, Service};
@@ -167,7 +167,7 @@ pub fn has_receipt(
         }
         LedgerEntry::ReceiveAgain(again) => {
             let rechecked = global.stated(ledger, Level::Rechecked, org, again.first)?;
-            let revision = u16::try_from(again.batches.revision).unwrap_or(u16::MAX);
+            let revision = Covered::revision(again.batches.revision);
             Ok(rechecked.is_some_and(|rechecked| rechecked.reason >= revision))
         }
         _ => Ok(false),

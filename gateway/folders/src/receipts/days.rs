@@ -3,8 +3,8 @@
 //! A day is closed with a list of checksums, and gets no further files. The list is made from the folder's contents, so
 //! it also covers files written just before a crash, or by a node that has since been lost.
 
-use super::Archive;
 use super::destination::GENESIS_FILE;
+use super::{Archive, roots};
 use crate::medium::bucket::is_offline;
 use std::io;
 use std::time::Duration;
@@ -102,7 +102,9 @@ async fn close(archive: &Archive, day: &str) -> io::Result<()> {
     let destination = &archive.destination;
     let mut names = destination.list(day).await?;
     // List only our own kinds of file. Desktops and file servers add files of their own, and change them later.
-    names.retain(|name| [".receipt", ".csv", ".file"].iter().any(|end| name.ends_with(end)) && !name.starts_with('.'));
+    names.retain(|name| {
+        [".receipt", ".csv", ".file", roots::EXTENSION].iter().any(|end| name.ends_with(end)) && !name.starts_with('.')
+    });
     let paths = Vec::from_iter(names.iter().map(|name| format!("{day}/{name}")).chain([GENESIS_FILE.to_owned()]));
     let mut list = String::new();
     for name in paths {

@@ -13,6 +13,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `writing` | one receipt, with its index and its files |
+//! | `roots` | the parties' roots over single records, in files beside the receipts |
 //! | `rewrites` | waiting for a batch with erased records to be rewritten, to archive its other records |
 //! | `compacted` | finding the records that compaction removed before the archive reached them |
 //! | `unsigned` | finding stored batches that lack our signature on the ledger |
@@ -25,6 +26,7 @@ mod compacted;
 mod days;
 mod destination;
 mod rewrites;
+mod roots;
 mod setbacks;
 mod time_stamps;
 mod unsigned;
@@ -58,7 +60,7 @@ use waybill_node::absences::Absences;
 use waybill_node::whereabouts::{self, Whereabouts};
 use waybill_node::{kept_files, siblings, unarchived};
 use waybill_receipts::archiving;
-use waybill_receipts::archiving::{Cursor, Due};
+use waybill_receipts::archiving::{Cause, Cursor, Due};
 use waybill_receipts::statement::Direction;
 use waybill_tasks::{blocking, tick};
 use waybill_types::{LedgerId, NodeId, Offset};
@@ -386,7 +388,9 @@ impl<'a> Session<'a> {
         let archive = self.archive;
         let (sent, received) = due.into_iter().partition(|due| due.batch.sender == archive.broker.ledgers.org);
         for (direction, due) in [(Direction::Sent, sent), (Direction::Received, received)] {
-            let receipt = Receipt { place: self.place(topic, ledger), direction, due, kept_from };
+            let mut receipt = Receipt { place: self.place(topic, ledger), direction, due, kept_from };
+            roots::write(&receipt, &mut self.days, cursor).await?;
+            receipt.due.retain(|due| due.cause != Cause::Itemised);
             if !receipt.due.is_empty() {
                 receipt.write(&mut self.days, cursor).await?;
             }

@@ -108,17 +108,13 @@ impl Receipt<'_> {
         };
         self.alert(reason, &lacking).await;
 
-        let first = self.due.first().map_or(0, |due| due.batch.base_offset);
-        let last = self.due.last().map_or(0, |due| *due.batch.offsets().end());
-        let batches = Vec::from_iter(self.due.iter().map(|due| due.batch.clone()));
-        let (receipt, digest, index) = blocking(move || {
-            let mut hasher = Hasher::untagged();
-            hasher.update(&receipt);
-            (receipt, hasher.finish(), index(&batches, &openings, &files))
+        let due = self.due.clone();
+        let (receipt, name, index) = blocking(move || {
+            let name = file_name(&stem, &due, &receipt);
+            let batches = Vec::from_iter(due.into_iter().map(|due| due.batch));
+            (receipt, name, index(&batches, &openings, &files))
         })
         .await;
-        // The hash keeps a later receipt of the same offsets from replacing this one.
-        let name = format!("{stem}-{first}-{last}-{}", short(&digest));
         self.place.archive.destination.put(&format!("{name}.receipt"), receipt.into()).await?;
         self.place.archive.destination.put(&format!("{name}.csv"), index.into()).await?;
         metrics::counter!("waybill_receipt_archive_batches_total").increment(self.due.len() as u64);
@@ -136,8 +132,13 @@ impl Receipt<'_> {
     }
 
     fn takes_content(&self, due: &Due) -> bool {
+        due.wants_content() && self.may_have_content(&due.batch)
+    }
+
+    /// Whether the archive's settings let it have this batch's content.
+    pub fn may_have_content(&self, batch: &SentBatch) -> bool {
         let settings = &self.place.archive.settings;
-        settings.has_content && due.wants_content() && (settings.has_sealed || due.batch.send.sealing().is_none())
+        settings.has_content && (settings.has_sealed || batch.send.sealing().is_none())
     }
 
     /// Whether the batch's content belonged in an earlier receipt.
@@ -145,17 +146,22 @@ impl Receipt<'_> {
         due.cause == Cause::TxnEnded || due.cause == Cause::Signed && self.direction == Direction::Sent
     }
 
-    /// Builds the receipt, and returns it with the batches whose content it includes.
-    async fn export(&self, openings: Openings) -> Result<(Vec<u8>, Exported, Openings), ExportError> {
-        let ledgers = &self.place.archive.broker.ledgers;
+    /// Selects these batches, and of a partner's batches only our own deliveries.
+    pub fn selection(&self, due: &[Due]) -> Selection {
         let partition = self.place.ledger.partition;
-        let selection = Selection {
+        Selection {
             topic: self.place.topic.id.to_string(),
             partition: Some(partition),
             offsets: 0..=Offset::MAX,
-            receiver: (self.direction == Direction::Received).then(|| ledgers.org.clone()),
-            only: Some(self.due.iter().map(|due| (partition, due.batch.offsets())).collect()),
-        };
+            receiver: (self.direction == Direction::Received).then(|| self.place.archive.broker.ledgers.org.clone()),
+            only: Some(due.iter().map(|due| (partition, due.batch.offsets())).collect()),
+        }
+    }
+
+    /// Builds the receipt, and returns it with the batches whose content it includes.
+    async fn export(&self, openings: Openings) -> Result<(Vec<u8>, Exported, Openings), ExportError> {
+        let ledgers = &self.place.archive.broker.ledgers;
+        let selection = self.selection(&self.due);
         let extent = if self.place.topic.has_files() { Extent::File } else { Extent::Exact };
         let global = ledgers.consensus.global().clone();
         let id = self.place.topic.id;
@@ -350,6 +356,16 @@ fn key_text(key: &Bytes) -> String {
     } else {
         format!("hex {}", hex::encode(start))
     }
+}
+
+/// Names a file about these batches, without its extension. The hash of its bytes keeps a later file of the same offsets
+/// from replacing this one.
+pub(super) fn file_name(stem: &str, due: &[Due], bytes: &[u8]) -> String {
+    let first = due.first().map_or(0, |due| due.batch.base_offset);
+    let last = due.last().map_or(0, |due| *due.batch.offsets().end());
+    let mut hasher = Hasher::untagged();
+    hasher.update(bytes);
+    format!("{stem}-{first}-{last}-{}", short(&hasher.finish()))
 }
 
 fn short(digest: &Digest) -> String {

@@ -4,10 +4,11 @@
 //! |---|---|---|
 //! | [`reconciling`](crate::reconcile) | each known partition, even without a replica | it is deleted and cleaned up |
 //! | [`claims`] | each replica | the replica stops or halts |
+//! | [`record-roots`](record_roots) | each replica | the replica stops or halts |
 //! | [`checking`](payloads) | each replica of a topic with a contract | the replica stops or halts |
 //! | [`contracts`](upkeep) | each replica with a contract or quarantined batches | the replica has neither, or stops |
 //!
-//! The first three workers need the connector in this process.
+//! The first four workers need the connector in this process.
 //!
 //! # Invariants
 //! - **Each worker is a task of its own**, in a span with its topic and partition. After a panic, only that worker is
@@ -23,6 +24,7 @@ use crate::contracts::payloads::{self, Checker};
 use crate::contracts::upkeep;
 use crate::delivery::claims;
 use crate::reconcile::{self, PartitionWorker, Reconciler};
+use crate::record_roots;
 use std::collections::HashMap;
 use std::sync::Arc;
 use supervisor::{Replica, Supervisor, Worker};
@@ -66,6 +68,12 @@ fn replica_workers(node: &Node, payload_work: Option<&PayloadWork>) -> Vec<Worke
             (node.clone(), connector.clone()),
             |_, replica| is_running(replica),
             |(node, connector), replica| claims::run(node, connector, replica),
+        ));
+        workers.push(Worker::new(
+            "record-roots",
+            (node.clone(), connector.clone()),
+            |_, replica| is_running(replica),
+            |(node, connector), replica| record_roots::run(node, connector, replica),
         ));
         workers.push(Worker::new(
             "checking",

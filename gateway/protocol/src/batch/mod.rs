@@ -52,7 +52,7 @@ pub use rules::{Checked, FAULTS_NAMED_MAX, Fault, FaultKind, RecordRules};
 pub use schema_ids::{RecordPart, SchemaId, schema_ids};
 pub use search::{Found, first_at_or_after};
 pub use set_header::with_header;
-pub use shown::{TOO_LARGE_FOR_PAGE, read_each, read_for_page, read_for_receipt, read_some};
+pub use shown::{TOO_LARGE_FOR_PAGE, read_each, read_for_page, read_for_receipt, read_some, read_within};
 pub use stamp::Stamped;
 pub use thin::{WholeRecord, WholeRecords, empty, taken_out, without};
 

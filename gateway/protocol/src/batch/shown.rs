@@ -2,7 +2,7 @@
 
 use super::Canonical;
 use super::edit::parse_up_to;
-use super::records::read_varlong;
+use super::records::{HELD_BYTES_MAX, read_varlong};
 use super::thin::{WholeRecord, WholeRecords};
 use bytes::Bytes;
 use std::error::Error;
@@ -19,7 +19,13 @@ pub const TOO_LARGE_FOR_PAGE: &str = "a batch is too large for this page. Use `w
 
 /// The `ReadBatch` for Kafka's batches, in any codec.
 pub fn read_for_receipt(batch: &Bytes) -> Result<Vec<Record>, String> {
-    read(batch, ITEMS_MAX).map_err(|error| error.to_string())
+    read_within(batch, ITEMS_MAX, HELD_BYTES_MAX)
+}
+
+/// Like [`read_for_receipt`], but fails for a batch with more than `items_max` records and headers, or with more than
+/// `bytes_max` when it is decompressed.
+pub fn read_within(batch: &Bytes, items_max: usize, bytes_max: u64) -> Result<Vec<Record>, String> {
+    read(batch, items_max, bytes_max).map_err(|error| error.to_string())
 }
 
 /// Like [`read_for_receipt`], within the web page's limits: a small receipt can hold a batch that takes a gigabyte.
@@ -31,7 +37,7 @@ pub fn read_for_page(batch: &Bytes) -> Result<Vec<Record>, String> {
     if is_too_large {
         return Err(TOO_LARGE_FOR_PAGE.into());
     }
-    read(batch, PAGE_ITEMS_MAX).map_err(|error| error.to_string())
+    read_within(batch, PAGE_ITEMS_MAX, HELD_BYTES_MAX)
 }
 
 /// At most `count` records from an offset on. Offsets are relative to the batch, and only one record is in memory at a
@@ -59,13 +65,13 @@ fn record(batch: &Canonical, whole: WholeRecord, headers_max: usize) -> Result<R
     Ok(Record { offset, timestamp_ms, key, value, headers })
 }
 
-fn read(batch: &Bytes, items_max: usize) -> Result<Vec<Record>, Box<dyn Error + Send + Sync>> {
+fn read(batch: &Bytes, items_max: usize, bytes_max: u64) -> Result<Vec<Record>, Box<dyn Error + Send + Sync>> {
     let batch = Canonical::from_stored(batch.clone())?;
     // Consumers refuse such a batch.
     batch.check_crc()?;
     let too_many = || format!("a receipt shows batches of up to {items_max} records");
     let mut headers_left = items_max.checked_sub(batch.header.record_count as usize).ok_or_else(too_many)?;
-    let mut all = WholeRecords::of(&batch)?;
+    let mut all = WholeRecords::up_to(&batch, bytes_max)?;
     let mut records = Vec::new();
     for whole in &mut all {
         let record = record(&batch, whole?, headers_left)?;

@@ -13,6 +13,9 @@ use super::header::{CHECKED_FROM, Codec, HEADER_BYTES, Header, LENGTH_END};
 use super::records::{HELD_BYTES_MAX, RecordsError, put_varlong, read_varlong};
 use super::{BatchError, Canonical};
 
+/// The most memory that is reserved for a record on the word of its length, which may be false.
+const RESERVED_BYTES_MAX: u64 = 64 << 10;
+
 /// A record with all its bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WholeRecord {
@@ -60,10 +63,15 @@ pub struct WholeRecords<'a> {
 impl<'a> WholeRecords<'a> {
     /// Decompresses as it goes.
     pub fn of(batch: &'a Canonical) -> Result<Self, RecordsError> {
+        Self::up_to(batch, HELD_BYTES_MAX)
+    }
+
+    /// Like [`of`](Self::of), but fails once more than `bytes_max` have been decompressed.
+    pub(super) fn up_to(batch: &'a Canonical, bytes_max: u64) -> Result<Self, RecordsError> {
         let header = batch.header();
         let codec = header.codec()?;
         let codec = if batch.records.is_empty() { Codec::None } else { codec };
-        Ok(Self { from: reader(codec, &batch.records, HELD_BYTES_MAX), codec, left: header.record_count })
+        Ok(Self { from: reader(codec, &batch.records, bytes_max), codec, left: header.record_count })
     }
 
     /// Whether nothing follows what has been read.
@@ -79,7 +87,7 @@ impl<'a> WholeRecords<'a> {
     fn read(&mut self) -> io::Result<WholeRecord> {
         let length = read_varlong(&mut self.from)?;
         let length = u64::try_from(length).map_err(io::Error::other)?;
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(length.min(RESERVED_BYTES_MAX) as usize);
         (&mut self.from).take(length).read_to_end(&mut bytes)?;
         if (bytes.len() as u64) < length {
             return Err(io::ErrorKind::UnexpectedEof.into());

@@ -107,7 +107,7 @@ fn statements(batch: &Batch) -> Vec<Statement> {
     }
 
     for org in batch.receivers() {
-        let has_read = story.checked_by().any(|checker| checker == org);
+        let has_read = story.has_read(org);
         all.push(receiver_statement(batch, org, has_read));
         if story.is_sealed() && !has_read {
             all.push(Caution(format!(
@@ -138,6 +138,7 @@ fn receiver_statement(batch: &Batch, org: &OrgId, has_read: bool) -> Statement {
     let is_rewritten = matches!(batch.story.content, Some(Content::Rewritten(_)));
     let is_manifest = matches!(&batch.sent().leaf.entry, LedgerEntry::Send(send) if send.is_manifest());
     match (batch.story.signed_for(org).unwrap_or(SignedFor::Offsets), is_rewritten) {
+        (SignedFor::Records, _) => Good(format!("{org} signed that it received exactly this content. {alone}")),
         (SignedFor::Sent, false) if has_read => {
             Good(format!("{org} signed that it received the whole file, with exactly this size and hash. {alone}"))
         }

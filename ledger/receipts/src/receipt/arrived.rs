@@ -13,7 +13,7 @@ use waybill_types::DecodeError;
 /// The size limit of a text file. It is several times the largest certificate, so that a certificate also fits in
 /// UTF-16.
 const TEXT_BYTES_MAX: u64 = 64 << 20;
-const BINARY_TITLES: [&[u8]; 2] = [b"waybill-receipt@v2", b"waybill-receipt@v3"];
+const BINARY_TITLES: [&[u8]; 3] = [b"waybill-receipt@v2", b"waybill-receipt@v3", b"waybill-receipt@v4"];
 const TEXT_TITLE: &str = "waybill-receipt@v1\n";
 
 /// The receipt in a file, and any certificate around it. Neither is verified yet.

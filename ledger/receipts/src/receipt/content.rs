@@ -1,12 +1,13 @@
-//! This module checks a batch in a receipt against the commitments that a story proves.
+//! This module checks the content in a receipt against the commitments that a story proves.
 
+use super::chosen;
 use super::{ParseError, Story, VerifyError};
 use bytes::Bytes;
-use waybill_ledger::evidence::Level;
+use waybill_ledger::evidence::{ChosenRecords, Level};
 use waybill_ledger::manifest::Manifest;
 use waybill_types::content::{Opening, Record};
 use waybill_types::entry::SendEntry;
-use waybill_types::{Commitment, Offset, OrgId};
+use waybill_types::{Commitment, Offset, OrgId, codec_enum};
 
 /// Reads all records of a Kafka batch, with offsets that count from 0. This crate has no Kafka codecs, so the caller
 /// supplies this function.
@@ -33,69 +34,81 @@ impl Content {
     }
 }
 
-/// A batch that matches a commitment. All stories of that batch share it.
-#[derive(Debug)]
-pub(super) struct Opened {
-    commitment: Commitment,
-    is_sealed: bool,
-    pub records: Vec<Record>,
+/// What a receipt discloses of one batch. All stories of that batch in a section share it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Disclosure {
+    /// The receipt has only the batch's evidence.
+    Nothing,
+    /// The receipt has the whole batch.
+    Batch(Opening),
+    /// The receipt has exactly the records at the stories' offsets. Only format 4 allows this.
+    Records(ChosenRecords),
 }
+codec_enum!(Disclosure { 0 => Nothing, 1 => Batch(opening), 2 => Records(chosen) });
 
-impl Opened {
-    /// Checks a batch against a story and reads its records. The commitment is checked first, so that only bytes that a
-    /// sender has signed are decompressed.
-    pub fn new(opening: &Opening, story: &Story, read: ReadBatch) -> Result<Self, VerifyError> {
-        let mut opened =
-            Opened { commitment: opening.commitment(), is_sealed: opening.key.is_some(), records: Vec::new() };
-        opened.is_rewritten(story)?;
-        opened.records = read(&opening.batch).map_err(|reason| error(story, reason))?;
-        let (mut next, last) = story.batch().into_inner();
-        for record in &mut opened.records {
-            record.offset = record.offset.saturating_add(*story.batch().start());
+impl Disclosure {
+    /// Checks this against the stories of its batch, which ascend, and gives each its content.
+    pub fn show_in(&self, stories: &mut [Story], read: ReadBatch) -> Result<(), VerifyError> {
+        let (commitment, mut records) = match self {
+            Disclosure::Nothing => return Ok(()),
+            Disclosure::Batch(opening) => open(opening, stories, read)?,
+            Disclosure::Records(proof) => (proof.commitment, chosen::check(proof, stories)?),
+        };
+        let (mut next, last) = stories[0].batch().into_inner();
+        for record in &mut records {
+            record.offset = record.offset.saturating_add(*stories[0].batch().start());
             if !(next..=last).contains(&record.offset) {
-                return Err(error(story, "its records are out of order, or beyond its offsets"));
+                return Err(error(&stories[0], "its records are out of order, or beyond its offsets"));
             }
-            next = record.offset + 1;
+            next = record.offset.saturating_add(1);
         }
-        Ok(opened)
-    }
-
-    /// Gives a story its content.
-    pub fn show_in(&self, story: &mut Story) -> Result<(), VerifyError> {
-        story.content = Some(self.content(story)?);
-        story.opened = Some(self.commitment);
+        for story in stories {
+            story.content = Some(content(story, commitment, &records)?);
+            story.opened = Some(commitment);
+            story.chosen_from = if let Disclosure::Records(proof) = self { Some(proof.count) } else { None };
+        }
         Ok(())
     }
+}
 
-    pub fn content(&self, story: &Story) -> Result<Content, VerifyError> {
-        let before = |offset| self.records.partition_point(|record| record.offset < offset);
-        let records = &self.records[before(story.offset)..before(story.last_offset + 1)];
-        if self.is_rewritten(story)? {
-            return Ok(Content::Rewritten(records.to_vec()));
-        }
-        if !story.send().is_some_and(SendEntry::is_manifest) {
-            return Ok(Content::Sent(records.to_vec()));
-        }
-        match records {
-            [Record { key: Some(name), value: Some(json), headers, .. }] if headers.is_empty() => {
-                Manifest::parse(name, json).map(Content::File).map_err(|reason| error(story, reason))
-            }
-            _ => Err(error(story, "it is not a file's manifest")),
-        }
+/// Returns a batch's commitment and its records. The commitment is checked first, so that only bytes that a sender has
+/// signed are decompressed.
+fn open(opening: &Opening, stories: &[Story], read: ReadBatch) -> Result<(Commitment, Vec<Record>), VerifyError> {
+    if stories.iter().any(|story| story.is_sealed() != opening.key.is_some()) {
+        return Err(error(&stories[0], "a batch comes with a key if and only if it is sealed"));
     }
+    let commitment = opening.commitment();
+    is_rewritten(&stories[0], commitment)?;
+    Ok((commitment, read(&opening.batch).map_err(|reason| error(&stories[0], reason))?))
+}
 
-    /// Whether the batch matches the story's `Rewrite` instead of its `Send`. Fails if it matches neither.
-    fn is_rewritten(&self, story: &Story) -> Result<bool, VerifyError> {
-        let send = story.send().ok_or(ParseError::NotCanonical)?;
-        if send.sealing().is_some() != self.is_sealed {
-            Err(error(story, "a batch comes with a key if and only if it is sealed"))
-        } else if send.commitment == self.commitment {
-            Ok(false)
-        } else if send.piece.is_none() && story.is_rewritten_to(self.commitment) {
-            Ok(true)
-        } else {
-            Err(error(story, "it does not match the commitment that its sender signed"))
+/// Returns what a story's offsets hold, among these records of the payload with this commitment.
+fn content(story: &Story, commitment: Commitment, records: &[Record]) -> Result<Content, VerifyError> {
+    let start = records.partition_point(|record| record.offset < story.offset);
+    let records = &records[start..records.partition_point(|record| record.offset <= story.last_offset)];
+    if is_rewritten(story, commitment)? {
+        return Ok(Content::Rewritten(records.to_vec()));
+    }
+    if !story.send().is_some_and(SendEntry::is_manifest) {
+        return Ok(Content::Sent(records.to_vec()));
+    }
+    match records {
+        [Record { key: Some(name), value: Some(json), headers, .. }] if headers.is_empty() => {
+            Manifest::parse(name, json).map(Content::File).map_err(|reason| error(story, reason))
         }
+        _ => Err(error(story, "it is not a file's manifest")),
+    }
+}
+
+/// Whether a commitment is that of the story's `Rewrite` instead of its `Send`. Fails if it is neither.
+fn is_rewritten(story: &Story, commitment: Commitment) -> Result<bool, VerifyError> {
+    let send = story.send().ok_or(ParseError::NotCanonical)?;
+    if send.commitment == commitment {
+        Ok(false)
+    } else if send.piece.is_none() && story.is_rewritten_to(commitment) {
+        Ok(true)
+    } else {
+        Err(error(story, "it does not match the commitment that its sender signed"))
     }
 }
 

@@ -4,17 +4,20 @@ use super::{ContentIo, ExportError, Extent, Selection, export_bundle, export_con
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use waybill_ledger::evidence::SourceError;
+use waybill_ledger::evidence::{RecordTree, SourceError};
 use waybill_ledger::fixture::{
-    Chain, ORDERS, ORDERS_0, START_MS, anchored, create_orders, receive, retrieve, rooted, send,
+    Chain, ORDERS, ORDERS_0, START_MS, anchored, create_orders, org, receive, retrieve, rooted, send,
 };
+use waybill_ledger::genesis::Genesis;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::manifest::Manifest;
 use waybill_storage::archive::Archive;
 use waybill_types::content::{Opening, Record};
 use waybill_types::digest::Hasher;
+use waybill_types::entry::RecordRoots;
 use waybill_types::entry::{Erase, Rewrite, Rewritten, SendEntry, SystemChange};
 use waybill_types::files::{Chunk, DropFiles, DropReason, FilesChecked, Guard, Piece, PieceKind};
+use waybill_types::receive::ReceivedBatch;
 use waybill_types::{Codec, Digest, LedgerEntry, Offset, Outcome, Salt};
 
 /// A ledger, and the payloads that a node has of it.
@@ -49,6 +52,17 @@ impl Stocked {
         Stocked { global, openings: [(0, three), (3, sealed), (4, one), (8, manifest)].into() }
     }
 
+    /// Offsets 0 to 4 are orders, for whose single records acme and globex have signed.
+    pub fn itemised(archive: Archive) -> Self {
+        let five = opening(&orders(&[0, 1, 2, 3, 4]));
+        let roots = itemised(0..=4, 0, &five);
+        let blocks = vec![(1, vec![sent(&five, 5, None), roots.clone()]), (2, vec![receive(0, 4), roots])];
+        Stocked {
+            global: executed_under(&with_record_roots(), archive, "records", blocks),
+            openings: [(0, five)].into(),
+        }
+    }
+
     /// A note, a chunk and a sealed manifest, sent in place. globex checks the file, and acme deletes it.
     pub fn files(archive: Archive) -> Self {
         let [_, _, other, manifest] = batches().map(|records| opening(&records));
@@ -71,8 +85,12 @@ impl Stocked {
 
     pub fn export(&self, offsets: RangeInclusive<Offset>, extent: Extent) -> Result<Vec<u8>, ExportError> {
         let selection = Selection { topic: "orders".into(), partition: Some(0), offsets, receiver: None, only: None };
+        self.export_selection(&selection, extent)
+    }
+
+    pub fn export_selection(&self, selection: &Selection, extent: Extent) -> Result<Vec<u8>, ExportError> {
         let mut io = (self, Vec::new());
-        export_content(&self.global, ORDERS, &selection, extent, read, &mut io).map(|_| io.1)
+        export_content(&self.global, ORDERS, selection, extent, read, &mut io).map(|_| io.1)
     }
 }
 
@@ -90,7 +108,28 @@ impl ContentIo for (&Stocked, Vec<u8>) {
 /// A stand-in for the batch reader that knows only the batches made here. The stories of `compat-tests` run the real
 /// reader on the same vectors.
 pub(crate) fn read(batch: &Bytes) -> Result<Vec<Record>, String> {
-    batches().into_iter().find(|records| opening(records).batch == batch).ok_or_else(|| "unknown batch".into())
+    let mut known = batches().into_iter().chain([orders(&[0, 1, 2, 3, 4]), orders(&[0, 1, 3, 4])]);
+    known.find(|records| opening(records).batch == batch).ok_or_else(|| "unknown batch".into())
+}
+
+/// Returns the records at these offsets of a batch of orders, each for another customer.
+pub(super) fn orders(offsets: &[Offset]) -> Vec<Record> {
+    let order = |&offset: &Offset| Record {
+        offset,
+        timestamp_ms: START_MS as i64 + offset,
+        key: Some(format!("471{offset}").into()),
+        value: Some(format!("40 bolts for customer {offset}").into()),
+        headers: vec![("unit".into(), Some("box".into()))],
+    };
+    offsets.iter().map(order).collect()
+}
+
+/// Returns the entry in which a party signs for the single records of acme's batch at these offsets.
+pub(super) fn itemised(offsets: RangeInclusive<Offset>, revision: u32, payload: &Opening) -> LedgerEntry {
+    let (first, last) = offsets.into_inner();
+    let batch = ReceivedBatch { sender: org("acme"), first, last, commitment: payload.commitment() };
+    let digest = RecordTree::new(payload, &read(&payload.batch).unwrap()).digest(&batch);
+    LedgerEntry::RecordRoots(RecordRoots { first, last, revision, digests: vec![digest] })
 }
 
 /// Returns the manifest of a file that holds `hello` and a newline.
@@ -165,16 +204,29 @@ pub(super) fn sent(opening: &Opening, records: u32, piece: Option<Piece>) -> Led
 }
 
 fn executed(archive: Archive, content: &str, blocks: Vec<(u32, Vec<LedgerEntry>)>) -> GlobalLedger {
-    let genesis = rooted();
+    executed_under(&rooted(), archive, content, blocks)
+}
+
+/// Returns the genesis of a network under rules 0.5.
+pub(crate) fn with_record_roots() -> Genesis {
+    Genesis { name: "record-roots".into(), rules: "0.5".parse().unwrap(), ..rooted() }
+}
+
+fn executed_under(
+    genesis: &Genesis,
+    archive: Archive,
+    content: &str,
+    blocks: Vec<(u32, Vec<LedgerEntry>)>,
+) -> GlobalLedger {
     let mut create = create_orders(&[1, 2, 3, 4]);
     if let LedgerEntry::System(SystemChange::CreateTopic(create)) = &mut create {
         create.partitions.truncate(1);
         create.settings.push((waybill_ledger::state_machine::CONTENT.into(), content.into()));
     }
-    let mut system = Chain::system(&genesis);
+    let mut system = Chain::system(genesis);
     system.execute(START_MS, vec![(1, vec![create])]);
     system.certify(&[0, 1, 2]);
-    let mut orders = Chain::partition(&genesis, &system, ORDERS_0);
+    let mut orders = Chain::partition(genesis, &system, ORDERS_0);
     for (second, block) in (1..).zip(blocks) {
         let outcomes = orders.execute(START_MS + 1000 * second, vec![block]);
         assert!(!outcomes.iter().any(|outcome| matches!(outcome, Outcome::Rejected(_))), "{second}: {outcomes:?}");

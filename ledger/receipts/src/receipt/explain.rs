@@ -63,6 +63,12 @@ fn sentences(event: &Event) -> Vec<String> {
         (LedgerEntry::ReceiveAgain(_), _) => {
             vec![format!("{org} had compared the rewritten batch with its own copy, and signed for it.")]
         }
+        (LedgerEntry::RecordRoots(_), Level::Itemised) => {
+            vec![format!("{org} had signed for each record of the batch separately.")]
+        }
+        (LedgerEntry::RecordRoots(_), _) => {
+            vec![format!("{org} had signed separately for each record that the rewritten batch still has.")]
+        }
         (LedgerEntry::FilesChecked(_), _) => {
             vec![format!(
                 "{org} had read the whole file, and signed that its size and SHA-256 are those of the manifest."

@@ -4,7 +4,7 @@
 
 use super::carried::Carried;
 use super::verify::{VerifyError, verify_with};
-use super::{Evidence, Note, Receipt, Step, received};
+use super::{Evidence, Note, Obstacle, Receipt, Step, received};
 use std::collections::BTreeSet;
 use waybill_ledger::evidence::{
     Deliveries, Inclusion, LedgerSource, Level, Proof, SignedLeaf, SourceError, SystemSource, signed_batches,
@@ -13,6 +13,7 @@ use waybill_ledger::genesis::Genesis;
 use waybill_ledger::global::KnownTopic;
 use waybill_ledger::state_machine::Topic;
 use waybill_ledger::witness::Countersigned;
+use waybill_types::plural::count;
 use waybill_types::{Certificate, Codec, Leaf, LedgerEntry, LedgerId, Member, Membership, Offset, Outcome};
 
 /// Why no receipt can be made.
@@ -48,7 +49,8 @@ pub enum ExportError {
     NotCertified(Offset),
     /// The content would show records that were not asked for.
     #[error(
-        "offsets {first} to {last} of partition {partition} are one batch, which can only be proved whole: add --whole-batches to include the records that you did not ask for"
+        "offsets {first} to {last} of partition {partition} are one batch, which can only be proved whole, because {obstacle}: add --whole-batches to include the {} that you did not ask for",
+        count(*others, "record")
     )]
     PartOfBatch {
         /// The partition that contains the batch.
@@ -57,6 +59,10 @@ pub enum ExportError {
         first: Offset,
         /// The batch's last offset.
         last: Offset,
+        /// How many of its records were not asked for.
+        others: u64,
+        /// Why the others cannot be left out.
+        obstacle: Obstacle,
     },
     /// There is evidence, but no record that can be shown.
     #[error(

@@ -41,6 +41,9 @@ impl Story {
         if let Some((name, content)) = self.content_json() {
             story[name] = content;
         }
+        if let Some(count) = self.chosen_from {
+            story["content"]["chosen_from"] = count.into();
+        }
         story
     }
 }

@@ -2,13 +2,14 @@
 //!
 //! `docs/reference/receipt-format.md` specifies all formats, and `compat-tests/receipt/verify.py` is an independent
 //! implementation. Any change to what is accepted must be made in both of them and here. The browser's checker, in
-//! `gateway/web/src/certificate/assets`, parses formats 2 and 3 too.
+//! `gateway/web/src/certificate/assets`, parses the binary formats too.
 //!
 //! | format | holds | written by | read by |
 //! |---|---|---|---|
 //! | 1, text | one offset, with a Merkle path for each entry | [`export()`] | [`verify()`], [`stories`] |
 //! | 2, binary | any offsets of a topic, whose entries share their paths | [`export_bundle`] | [`stories`] |
 //! | 3, binary | format 2 plus records or a file's manifest | [`export_content`] | [`stories`], [`Stories::reading`] |
+//! | 4, binary | format 3, or only chosen records of a batch | [`export_content`], [`cut_to_records`] | the same |
 //!
 //! # The chain of trust
 //! Genesis -> system ledger's certificate -> topic's creation -> partition's replicas and first body -> cluster ->
@@ -28,6 +29,7 @@
 mod arrived;
 mod bundle;
 mod carried;
+mod chosen;
 mod content;
 mod explain;
 mod export;
@@ -48,9 +50,11 @@ mod verify;
 
 pub use arrived::{Arrived, Page};
 pub use bundle::{
-    ContentIo, Exported, Extent, ProvedFork, Selection, Stories, export_bundle, export_content,
-    export_content_in_memory, export_fork, narrow, stories, stories_with, verify_fork,
+    ContentIo, Exported, Extent, ProvedFork, Selection, Stories, cut_to_records, export_bundle, export_content,
+    export_content_in_memory, export_fork, export_record_roots, first_without_roots, narrow, stories, stories_with,
+    verify_fork,
 };
+pub use chosen::Obstacle;
 pub use content::{Content, ReadBatch};
 pub use explain::offsets;
 pub use export::{ExportError, export};

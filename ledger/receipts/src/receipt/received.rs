@@ -20,6 +20,8 @@ pub enum SignedFor {
     Rewritten,
     /// A rewritten batch for which the story lacks its sender's signature.
     OtherRewrite,
+    /// The chosen records that the story shows. The receiver has read them, even if their batch is sealed.
+    Records,
 }
 
 /// Proves that the batches at `wanted` are under the Merkle root that a leaf signs. Returns `None` if the leaf has no
@@ -96,6 +98,9 @@ impl Story {
     pub fn signed_for(&self, receiver: &OrgId) -> Option<SignedFor> {
         let mut forms = self.receipts().filter(|event| event.org == *receiver).map(|event| self.form_of(event));
         let first = forms.next()?;
+        if self.chosen_from.is_some() {
+            return Some(SignedFor::Records);
+        }
         Some(forms.find(|later| self.shows_rewrite() && *later == SignedFor::Rewritten).unwrap_or(first))
     }
 
@@ -108,6 +113,7 @@ impl Story {
     /// bytes that the sender signed.
     pub fn has_both_signatures(&self, receiver: &OrgId) -> bool {
         match self.signed_for(receiver) {
+            Some(SignedFor::Records) => true,
             Some(SignedFor::Sent) => !self.shows_rewrite(),
             Some(SignedFor::Rewritten) => self.shows_rewrite() || self.opened.is_none(),
             _ => false,
@@ -117,6 +123,12 @@ impl Story {
     /// Whether the receipt contains the batch in a different form from the one that was sent.
     pub(super) fn shows_rewrite(&self) -> bool {
         self.opened.zip(self.send()).is_some_and(|(opened, send)| opened != send.commitment)
+    }
+
+    /// Whether a receiver has signed something that needs the plain content: the check of a file, or a root over the
+    /// records that the story shows.
+    pub fn has_read(&self, receiver: &OrgId) -> bool {
+        self.checked_by().any(|checker| checker == receiver) || self.signed_for(receiver) == Some(SignedFor::Records)
     }
 
     /// Whether the batch was encrypted, so that its commitment is to the ciphertext.
@@ -172,9 +184,8 @@ impl Story {
                 }
                 _ => Some(format!("ANOTHER FORM: {org} signed for a rewritten batch that this receipt does not show.")),
             };
-            // An organisation that has checked a file has read it, so it needs no warning about ciphertext.
-            let has_read = self.checked_by().any(|checker| checker == org);
-            let sealed = (self.is_sealed() && !has_read).then(|| {
+            // An organisation that has read the content needs no warning about ciphertext.
+            let sealed = (self.is_sealed() && !self.has_read(org)).then(|| {
                 format!("ONLY CIPHERTEXT: the batch is sealed, and the signature of {org} does not prove that it had the key.")
             });
             form.into_iter().chain(sealed)
@@ -185,7 +196,8 @@ impl Story {
         self.events.iter().filter(|event| matches!(event.level, Level::Received | Level::Rechecked))
     }
 
-    fn as_sent(&self) -> Option<ReceivedBatch> {
+    /// Returns the batch as its sender first signed it.
+    pub(super) fn as_sent(&self) -> Option<ReceivedBatch> {
         let sent = self.events.first()?;
         let (first, last) = sent.offsets.clone().into_inner();
         Some(ReceivedBatch { sender: sent.org.clone(), first, last, commitment: sent.send()?.commitment })

@@ -58,8 +58,11 @@ pub struct Story {
     pub system_witnesses: Witnesses,
     /// The earlier changes of replicas, in order: first the system ledger's, then the partition's.
     pub handovers: Vec<Handover>,
-    /// What the offsets hold, if the receipt has their batch.
+    /// What the offsets hold, if the receipt has their records.
     pub content: Option<Content>,
+    /// If the receipt has only chosen records of the batch, how many records the batch has in all. The sender and every
+    /// receiver of the story have then signed for those records themselves.
+    pub chosen_from: Option<u32>,
     /// The commitment that `content` matches.
     pub(super) opened: Option<Commitment>,
 }
@@ -246,7 +249,13 @@ impl Story {
         let has = |level| self.events.iter().any(|event| event.level == level);
         writeln!(f, "\nProved:")?;
         writeln!(f, "  - who sent it: the sender's node signed the batch's commitment.")?;
-        if self.content.is_some() {
+        if self.chosen_from.is_some() {
+            writeln!(
+                f,
+                "  - the content: each party's node signed a root over the batch's records, and what is shown"
+            )?;
+            writeln!(f, "    above is under that root. The receipt discloses no other record.")?;
+        } else if self.content.is_some() {
             writeln!(f, "  - the content: what is shown above matches a commitment that the sender's node signed.")?;
         }
         if has(Level::Checked) {
@@ -269,7 +278,7 @@ impl Story {
             writeln!(f, "    commitment and stored them.")?;
         }
         if has(Level::Rechecked) {
-            let is_shown = self.receivers().any(|org| self.signed_for(org) == Some(SignedFor::Rewritten));
+            let is_shown = self.events.iter().any(|event| self.form_of(event) == SignedFor::Rewritten);
             let which = if is_shown { "the rewritten batch" } else { "a rewrite that is not shown here" };
             writeln!(f, "  - rechecked: the receiver's node compared {which} with its copy, and signed for it.")?;
         }
@@ -433,6 +442,9 @@ impl fmt::Display for Event {
             }
             LedgerEntry::ReceiveAgain(again) => {
                 write!(f, "by {org} (node {}): offsets {} to {}, as rewritten", actor.node, again.first, again.last)
+            }
+            LedgerEntry::RecordRoots(roots) => {
+                write!(f, "by {org} (node {}): each record of offsets {} to {}", actor.node, roots.first, roots.last)
             }
             LedgerEntry::Commit(commit) => {
                 let node = actor.node;

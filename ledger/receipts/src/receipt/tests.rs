@@ -1,6 +1,7 @@
 //! These tests export and verify receipts of the standard story, and check that forgeries do not verify.
 
 mod bundles;
+mod chosen;
 mod content;
 mod epochs;
 mod roots;
@@ -356,6 +357,6 @@ fn golden_words() {
         words,
         "sent      |retrieved |received  |committed |refused   |erased    |destroyed |kept      |rewritten |\
          txn-committed|txn-aborted|txn-contradicted|disputed  |not-served|answered  |failed-check|released  |rejected  |\
-         checked   |dropped   |rechecked |"
+         checked   |dropped   |rechecked |itemised  |re-itemised|"
     );
 }

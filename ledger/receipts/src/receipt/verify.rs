@@ -66,6 +66,16 @@ pub enum VerifyError {
         /// What is wrong.
         reason: String,
     },
+    /// Chosen records are not what each of their parties has signed for.
+    #[error("the records of partition {partition}, offset {offset}: {reason}")]
+    Records {
+        /// The partition that contains the records.
+        partition: u32,
+        /// An offset of their batch.
+        offset: Offset,
+        /// What is wrong.
+        reason: String,
+    },
     /// The receipt is intact, but does not match the file that it was compared with.
     #[error("{0}")]
     OtherFile(String),
@@ -96,6 +106,7 @@ impl VerifyError {
             VerifyError::Text(_) => "malformed",
             VerifyError::OtherNetwork { .. } => "network",
             VerifyError::Content { .. } => "content",
+            VerifyError::Records { .. } => "records",
             VerifyError::OtherFile(_) => "file",
             VerifyError::OtherRoot(_) => "root",
             VerifyError::EditedPage => "page",
@@ -149,7 +160,8 @@ pub(super) fn verify_with(text: &str, genesis: &Genesis, changes: &[NetworkChang
     trusted.check_countersignatures(&partition.checkpoint, &receipt.countersignatures)?;
 
     let place = |evidence: &Evidence| (evidence.level, evidence.org.clone());
-    if !receipt.evidence.is_sorted_by(|left, right| place(left) < place(right)) {
+    let has_roots = receipt.evidence.iter().any(|evidence| evidence.level.is_of_record_roots());
+    if has_roots || !receipt.evidence.is_sorted_by(|left, right| place(left) < place(right)) {
         return Err(ParseError::NotCanonical.into());
     }
     let offsets = receipt.offset..=receipt.offset;
@@ -255,6 +267,7 @@ impl Created {
             system_witnesses: self.witnesses.clone(),
             handovers: partition.handovers.clone(),
             content: None,
+            chosen_from: None,
             opened: None,
         })
     }

@@ -17,6 +17,7 @@ pub use own_copy::OwnCopy;
 use crate::content::{FileReceipt, TIMEOUT, WhichFile, charge_read, export_file, unexported, unread, unread_in};
 use crate::dispatch::{Call, Encoded, Question, Request};
 use crate::missing_evidence::MissingEvidence;
+use crate::record_roots::{await_roots, with_reason};
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
@@ -58,7 +59,7 @@ pub struct OfRecords {
     pub offsets: (Offset, Offset),
     /// The only organisation whose deliveries are shown.
     pub receiver: Option<String>,
-    /// Whether the other records of their batches may be included.
+    /// Whether the other records of their batches are included.
     pub whole_batches: bool,
     /// Narrows the export to the offsets that a search has found.
     #[serde(default)]
@@ -162,8 +163,9 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
         partition,
         offsets: from..=to,
         receiver: organisation(&broker, receiver)?,
-        only: None,
+        only: only.as_ref().map(Listed::only),
     };
+    let has_content = only.as_ref().is_none_or(|only| only.with_content);
     let turn =
         EXPORTS.try_acquire().map_err(|_| FileError::Unavailable("the node is busy with other exports".into()))?;
     let change = Change::export("topic", "receipt", &topic).with("partition", partition).with("first", from);
@@ -174,6 +176,9 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
     let shortfalls = coverage::await_offsets(node, &found.topic, partition, &selection.offsets).await;
     // The offsets that a search has found are checked by its command.
     missing.0.extend(shortfalls.0.into_iter().filter(|_| only.is_none()));
+    if has_content && !whole_batches {
+        await_roots(node, id, &selection).await;
+    }
     // Write the audit line before any content leaves, since the user could break off the export after reading it.
     session.begin(change).end_with(None);
     let global = broker.ledgers.consensus.global().clone();
@@ -183,9 +188,9 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
         let _turn = turn;
         let mut io = Relay(sender);
         let extent = if whole_batches { Extent::WholeBatches } else { Extent::Exact };
-        let exported = match only {
-            Some(only) => only.export(&global, id, selection, &mut io),
-            None => export_content(&global, id, &selection, extent, read_for_receipt, &mut io),
+        let exported = match has_content {
+            true => export_content(&global, id, &selection, extent, read_for_receipt, &mut io),
+            false => listed::export_evidence(&global, id, selection, &mut io),
         };
         let done = exported.map(|exported| ExportOutcome::Done { exported, dropped: None });
         let _ = block_on(io.0.send(Step::Send(ending(done.map_err(|error| explained(&explaining, id, error))))));
@@ -240,6 +245,7 @@ impl Export {
 
 /// Converts an export's error. If no content was found because we may not read the topic, the text says why.
 fn explained(broker: &Broker, id: TopicId, error: ExportError) -> FileError {
+    let error = with_reason(&broker.ledgers.consensus, id, error);
     let known = broker.ledgers.consensus.global().topic_by_id(id);
     let Some(known) = known.filter(|_| matches!(error, ExportError::NoContent)) else { return unexported(error) };
     if readable(&broker.exchange, LedgerId::new(id, 0)).is_some() {

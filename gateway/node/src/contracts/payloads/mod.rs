@@ -5,7 +5,6 @@
 mod ahead;
 mod receiving;
 mod sending;
-mod turns;
 
 pub(crate) use ahead::{check_ahead, has_contract};
 pub use receiving::Checker;

@@ -1,8 +1,8 @@
 //! Runs the `check` that a partner has declared for a batch, and records a refusal on the ledger if the batch fails.
 
-use super::turns::{Share, in_turn};
 use super::{Violation, check};
 use crate::log_limiter::LogLimiter;
+use crate::turns::{CONTRACTS, Share};
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -67,7 +67,7 @@ impl Checker {
                 let this = self.clone();
                 let entry = entry.clone();
                 let batch = batch.clone();
-                in_turn(self.share(&entry), move || this.judge(&module, &entry, payload, &batch)).await?
+                CONTRACTS.run(self.share(&entry), move || this.judge(&module, &entry, payload, &batch)).await?
             }
         };
         if !passes {
@@ -91,7 +91,7 @@ impl Checker {
                     self.node.global().system().modules().get(&hash).cloned().ok_or(Refusal::PayloadUnreachable)?;
                 let this = self.clone();
                 let load = move || Module::load(runtime, &bytes).inspect(|module| this.keep(module));
-                in_turn(self.share(entry), load).await?.map_err(|error| {
+                CONTRACTS.run(self.share(entry), load).await?.map_err(|error| {
                     tracing::error!(%hash, %error, "an installed contract does not load");
                     Refusal::Internal
                 })?

@@ -2,11 +2,11 @@
 //!
 //! Anything that `transform` removes exists only in the memory of the request.
 
-use super::turns::{Share, in_turn};
 use super::{Violation, check, step};
 use crate::contracts::declare;
 use crate::contracts::denials::Denials;
 use crate::ledgers::{Ledgers, Partition};
+use crate::turns::{CONTRACTS, Share};
 use ring::hmac;
 use waybill_detector::{Series, Signal, Subject, Tally};
 use waybill_protocol::batch::{self, Canonical};
@@ -53,7 +53,7 @@ pub async fn prepare(
         apply(&module, batch, &mut fuel.sum).map(|output| (output, Declared { declaration, input }, fuel))
     };
     let refused = |refusal, reason| Failure { refusal, reason: Some(reason) };
-    let prepared = in_turn(Share::of(partition.topic.id, &partition.topic.owner, &ledgers.org), work).await?;
+    let prepared = CONTRACTS.run(Share::of(partition.topic.id, &partition.topic.owner, &ledgers.org), work).await?;
     let series = |signal| Series { subject: Subject::Topic, topic: Some(partition.topic.id), signal };
     let (output, declared, fuel) = prepared.map_err(|(hook, violation)| {
         // `transform` sees the data that it is meant to mask, so only the producer gets its reason.

@@ -46,6 +46,8 @@ pub const PLACED_BY_HAND: &str = "waybill.placed.by.hand";
 pub const KEY_SUBJECTS: &str = "waybill.schemas.key.subjects";
 /// The setting for the subjects whose schemas a topic's values may name.
 pub const VALUE_SUBJECTS: &str = "waybill.schemas.value.subjects";
+/// Whether the parties sign for single records.
+pub const RECORD_PROOFS: &str = "waybill.record.proofs";
 const PULL: &str = "waybill.pull";
 const HOLD_ON_ALERT: &str = "waybill.hold.on.alert";
 
@@ -176,6 +178,9 @@ pub fn check<'a>(
         {
             return Err(format!("{name} needs rules 0.4: see `waybill network rules`"));
         }
+        if name == RECORD_PROOFS && !rules.know_record_roots() {
+            return Err(format!("{name} needs rules 0.5: see `waybill network rules`"));
+        }
         checked.retain(|(other, _)| other != name);
         checked.push((name.to_owned(), value));
     }
@@ -224,6 +229,11 @@ fn given<'a>(settings: &'a [(String, String)], name: &str) -> Option<&'a str> {
 /// Whether records may be deleted from a topic that was given these settings; otherwise it is only compacted.
 pub fn is_deleted_from(settings: &[(String, String)]) -> bool {
     given(settings, "cleanup.policy").is_none_or(|policy| has_policy(policy, "delete"))
+}
+
+/// Whether the topic's parties sign for each record of a batch, so that a receipt can prove it alone.
+pub fn has_record_proofs(settings: &[(String, String)]) -> bool {
+    given(settings, RECORD_PROOFS) != Some("false")
 }
 
 /// What an alert about a partner pauses on a topic with these settings.

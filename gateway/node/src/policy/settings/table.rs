@@ -1,7 +1,7 @@
 //! Lists every topic setting with its type, its default here, its allowed values and its effect.
 
 use super::value::{Kind, Value};
-use super::{DEAD_LETTERS, HOLD_ON_ALERT, KEY_SUBJECTS, MAX_DECOMPRESSED_BYTES, PULL, VALUE_SUBJECTS};
+use super::{DEAD_LETTERS, HOLD_ON_ALERT, KEY_SUBJECTS, MAX_DECOMPRESSED_BYTES, PULL, RECORD_PROOFS, VALUE_SUBJECTS};
 use waybill_ledger::state_machine::parse_binding;
 use waybill_types::conditions::Runtime;
 
@@ -47,7 +47,7 @@ const REPLICATION: &str = "Without effect: replicas agree on metadata by PBFT an
 const TIERED: &str = "Without effect: there is no tiered storage.";
 
 /// All settings, sorted by name.
-pub const TOPIC_SETTINGS: [TopicSetting; 52] = [
+pub const TOPIC_SETTINGS: [TopicSetting; 53] = [
     list(
         "cleanup.policy",
         "log.cleanup.policy",
@@ -225,6 +225,7 @@ pub const TOPIC_SETTINGS: [TopicSetting; 52] = [
     setting(waybill_ledger::state_machine::MEMBERS, None, Kind::String, "apart", Allowed::OneOf(&["apart", "together"]), "In a network that hides its members: whether several of them may be parties of this topic, and so see each other.").obeyed(),
     setting(waybill_ledger::state_machine::ORDERING, None, Kind::String, "network", Allowed::OneOf(&["network", "owner", "auto"]), "Who sequences the batches: several organisations, the owner's own nodes, or the owner until the topic is shared. A network with too few organisations leaves it to the owner.").obeyed(),
     setting(PULL, None, Kind::String, "eager", Allowed::OneOf(&["eager", "lazy"]), "Whether partners pull every batch ahead, or only what their consumers ask for.").obeyed(),
+    setting(RECORD_PROOFS, None, Kind::Boolean, "true", Allowed::Any, "Whether sender and receivers sign for each record of a batch, so that a receipt can prove one record and disclose no other.").obeyed(),
     setting(waybill_ledger::state_machine::SCHEMAS, None, Kind::String, "", Allowed::Any, "The organisation whose schema registry serves the topic. The schemas that its records name are shared with the topic's readers.").obeyed(),
     free_list(KEY_SUBJECTS, "The subjects whose schemas record keys may name: by default the topic's name and -key. With none, record keys are not checked.").obeyed(),
     free_list(VALUE_SUBJECTS, "The subjects whose schemas values may name: by default the topic's name and -value. With none, values are not checked.").obeyed(),

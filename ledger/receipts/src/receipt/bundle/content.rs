@@ -1,20 +1,22 @@
-//! This module writes receipts of format 3: bundles in which each section is followed by its batches.
+//! This module writes receipts with content: bundles in which each section is followed by its batches, or by
+//! chosen records of them.
 
+use super::choosing::{self, Choice};
 use super::export::{Cursor, Writer};
-use super::frames::CONTENT_TITLE;
-use super::{Section, Selection};
-use crate::receipt::content::Opened;
+use super::{Format, Section, Selection};
+use crate::receipt::content::Disclosure;
 use crate::receipt::{ExportError, ReadBatch, Story};
 use std::collections::BTreeMap;
 use waybill_ledger::evidence::{LedgerSource, Level, SourceError};
 use waybill_ledger::global::{GlobalLedger, Span};
 use waybill_types::content::Opening;
-use waybill_types::{Codec, Offset, TopicId};
+use waybill_types::{Commitment, Offset, TopicId};
 
 /// Which content goes into a receipt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extent {
-    /// Exactly the selected records. It is an error if their batches contain other records too.
+    /// Exactly the selected records. If their batches contain other records too, the receipt has format 4, which needs
+    /// the parties' roots over those batches.
     Exact,
     /// The selected records, and the other records of their batches.
     WholeBatches,
@@ -45,7 +47,7 @@ pub struct Exported {
     pub lacks_countersignature: bool,
 }
 
-/// Streams a format 3 receipt of the topic with this id, verifying each piece first. The topic name in the selection is
+/// Streams a receipt with content of the topic with this id, verifying each piece first. The topic name in the selection is
 /// used only in error messages.
 pub fn export_content(
     global: &GlobalLedger,
@@ -59,29 +61,26 @@ pub fn export_content(
     let mut cursors = Cursor::all(global, &known, selection)?;
     for cursor in &mut cursors {
         cursor.is_of_file = extent == Extent::File;
-        if extent == Extent::WholeBatches && cursor.next <= cursor.last {
-            let batch = |offset| global.sent_at(cursor.view.ledger(), offset).map_err(SourceError::from);
-            let first = batch(cursor.next)?;
-            let last = batch(cursor.last)?;
-            cursor.next = first.map_or(cursor.next, |batch| batch.base_offset);
-            cursor.last = last.map_or(cursor.last, |batch| *batch.offsets().end());
+        if extent == Extent::WholeBatches {
+            cursor.widen(global)?;
         }
     }
-    let mut writer = Writer::new(global, &known, &cursors, CONTENT_TITLE)?;
+    // Older verifiers do not know format 4, so it is used only where format 3 would disclose other records.
+    let format = if choosing::is_needed(global, &cursors, read, io)? { Format::Records } else { Format::Batches };
+    let mut writer = Writer::new(global, &known, &cursors, format)?;
     let mut exported = Exported::default();
     for cursor in &mut cursors {
-        while let Some((section, mut openings)) = next_section(global, cursor, io)? {
-            for stories in writer.section(section)?.chunk_by(|left, right| left.batch() == right.batch()) {
-                let partition = stories[0].partition;
-                let (first, last) = stories[0].batch().into_inner();
-                let opening = openings.remove(&first).flatten();
-                let opened = opening.as_ref().map(|opening| Opened::new(opening, &stories[0], read)).transpose()?;
-                let mut records = opened.iter().flat_map(|opened| &opened.records);
-                if extent != Extent::WholeBatches && records.any(|it| !selection.offsets.contains(&it.offset)) {
-                    return Err(ExportError::PartOfBatch { partition, first, last });
-                }
-                stories.iter().try_for_each(|story| exported.add(story, opened.as_ref()))?;
-                writer.frames.push(&opening.to_bytes());
+        while let Some((section, mut batches)) = next_section(global, cursor, read, io)? {
+            for stories in writer.section(section)?.chunk_by_mut(|left, right| left.batch() == right.batch()) {
+                let disclosure = match batches.remove(stories[0].batch().start()) {
+                    Some(Shown::Whole(opening)) => Disclosure::Batch(opening),
+                    Some(Shown::Chosen(choice)) if format == Format::Records => choice.disclose(stories)?,
+                    // The batch has gained records since the format was decided, as when another node's copy is read.
+                    Some(Shown::Chosen(_)) => return Err(ExportError::NotCertified(stories[0].offset)),
+                    None => Disclosure::Nothing,
+                };
+                writer.content(&disclosure, stories, read)?;
+                stories.iter().for_each(|story| exported.add(story));
             }
             io.write(writer.frames.take())?;
         }
@@ -128,47 +127,80 @@ impl ContentIo for InMemory<'_> {
 }
 
 impl Exported {
-    pub(super) fn add(&mut self, story: &Story, opened: Option<&Opened>) -> Result<(), ExportError> {
-        let records = opened.map(|opened| opened.content(story)).transpose()?.map_or(0, |content| content.count());
+    pub(super) fn add(&mut self, story: &Story) {
+        let records = story.content.as_ref().map_or(0, |content| content.count());
         self.records += records;
         self.without_content += story.last_offset.abs_diff(story.offset) + 1 - records;
         self.checks += story.checked_by().count() as u64;
         self.lacks_countersignature |= story.lacks_countersignature();
-        Ok(())
     }
 }
 
-/// Batches by their first offsets.
-type Openings = BTreeMap<Offset, Option<Opening>>;
+/// What a receipt shows of a batch.
+enum Shown {
+    Whole(Opening),
+    Chosen(Choice),
+}
+
+/// The batches that have content in the receipt, by their first offsets.
+type Batches = BTreeMap<Offset, Shown>;
 
 /// Builds the next section and returns it with its batches. The batches are read first, because the payloads that this
-/// node has decide which `Rewrite` is their evidence.
+/// node has decide which `Rewrite` and which roots are their evidence.
 fn next_section(
     global: &GlobalLedger,
     cursor: &mut Cursor<'_>,
+    read: ReadBatch,
     io: &mut dyn ContentIo,
-) -> Result<Option<(Section, Openings)>, ExportError> {
-    let ledger = cursor.view.ledger();
-    let mut spans = cursor.spans()?;
+) -> Result<Option<(Section, Batches)>, ExportError> {
+    let spans = cursor.spans()?;
     let mut offsets: Vec<_> = spans.iter().map(|span| span.batch.base_offset).collect();
     offsets.dedup();
     if offsets.is_empty() {
         return Ok(None);
     }
-    let openings: Openings = offsets.iter().copied().zip(io.open(ledger.partition, &offsets)?).collect();
-    spans.retain(|span| openings.contains_key(&span.batch.base_offset));
-    for spans in spans.chunk_by_mut(|left, right| left.batch.base_offset == right.batch.base_offset) {
-        let batch = spans[0].batch.clone();
-        let payload = openings[&batch.base_offset].as_ref().map(Opening::commitment);
-        let Some(payload) = payload.filter(|payload| *payload != batch.send.commitment) else { continue };
-        let leaf = global.rewrite_to(ledger, &batch, payload).map_err(SourceError::from)?;
-        let covering = leaf.map(|leaf| cursor.view.certificate_covering(leaf)).transpose()?.flatten();
-        let leaf = covering.and(leaf).ok_or(ExportError::NotCertified(batch.base_offset))?;
-        for Span { evidence, .. } in spans {
-            evidence.retain(|(level, ..)| *level != Level::Rewritten);
-            evidence.push((Level::Rewritten, batch.sender.clone(), leaf));
-            evidence.sort();
+    let openings = io.open(cursor.view.ledger().partition, &offsets)?;
+    let mut claimed = Vec::new();
+    let mut batches = Batches::new();
+    for (spans, opening) in
+        spans.chunk_by(|left, right| left.batch.base_offset == right.batch.base_offset).zip(openings)
+    {
+        let mut spans = spans.to_vec();
+        let first = spans[0].batch.base_offset;
+        if let Some(opening) = opening {
+            let commitment = opening.commitment();
+            name_rewrite(global, cursor, &mut spans, commitment)?;
+            match choosing::records_if_cut(cursor, &spans[0].batch, &opening, read)? {
+                None => _ = batches.insert(first, Shown::Whole(opening)),
+                Some(records) => {
+                    let choice = Choice::new(cursor, &mut spans, &opening, commitment, &records)?;
+                    batches.extend(choice.map(|choice| (first, Shown::Chosen(choice))));
+                }
+            }
         }
+        claimed.append(&mut spans);
     }
-    Ok(cursor.advance(spans)?.map(|section| (section, openings)))
+    Ok(cursor.advance(claimed)?.map(|section| (section, batches)))
+}
+
+/// Makes the `Rewrite` that has led to this payload the evidence of one batch's spans, in place of the batch's first.
+pub(super) fn name_rewrite(
+    global: &GlobalLedger,
+    cursor: &Cursor<'_>,
+    spans: &mut [Span],
+    payload: Commitment,
+) -> Result<(), ExportError> {
+    let batch = spans[0].batch.clone();
+    if payload == batch.send.commitment {
+        return Ok(());
+    }
+    let leaf = global.rewrite_to(cursor.view.ledger(), &batch, payload).map_err(SourceError::from)?;
+    let covering = leaf.map(|leaf| cursor.view.certificate_covering(leaf)).transpose()?.flatten();
+    let leaf = covering.and(leaf).ok_or(ExportError::NotCertified(batch.base_offset))?;
+    for Span { evidence, .. } in spans {
+        evidence.retain(|(level, ..)| *level != Level::Rewritten);
+        evidence.push((Level::Rewritten, batch.sender.clone(), leaf));
+        evidence.sort();
+    }
+    Ok(())
 }

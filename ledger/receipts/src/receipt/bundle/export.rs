@@ -3,11 +3,12 @@
 //! Each section is verified before it is written.
 
 use super::certified::Extract;
-use super::frames::{FRAME_BYTES_MAX, FrameWriter, TITLE};
+use super::frames::{FRAME_BYTES_MAX, Format, FrameWriter};
 use super::verify::{CLAIMS_MAX, Verifier};
 use super::{Certified, Claim, Exported, Head, Section};
 use crate::receipt::carried::Carried;
-use crate::receipt::{ExportError, ParseError, Story, VerifyError, received};
+use crate::receipt::content::Disclosure;
+use crate::receipt::{ExportError, ParseError, ReadBatch, Story, VerifyError, received};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 use waybill_ledger::evidence::{Deliveries, LedgerSource, Level, SourceError, SystemSource, signed_batches};
@@ -28,8 +29,7 @@ pub struct Selection {
     /// The only organisation whose deliveries are shown, or `None` to show all.
     pub receiver: Option<OrgId>,
     /// Narrows the selection further to these ranges, each in one partition, in any order. No range is silently
-    /// omitted: it is an error if either of its ends has no evidence here. With content, the ranges must be whole
-    /// batches, since only `offsets` is widened to or checked for whole batches.
+    /// omitted: it is an error if either of its ends has no evidence here.
     pub only: Option<Vec<(u32, RangeInclusive<Offset>)>>,
 }
 
@@ -37,17 +37,21 @@ impl Selection {
     /// The ranges of `only` in a partition, in order. Those that touch are joined.
     fn ranges_in(&self, partition: u32) -> Option<Vec<RangeInclusive<Offset>>> {
         let listed = self.only.as_ref()?.iter().filter(|(of, _)| *of == partition);
-        let mut ranges: Vec<_> = listed.map(|(_, range)| range.clone()).collect();
-        ranges.sort_by_key(|range| *range.start());
-        ranges.dedup_by(|later, earlier| {
-            let touches = *later.start() <= earlier.end().saturating_add(1);
-            if touches {
-                *earlier = *earlier.start()..=*earlier.end().max(later.end());
-            }
-            touches
-        });
-        Some(ranges)
+        Some(joined(listed.map(|(_, range)| range.clone()).collect()))
     }
+}
+
+/// Sorts ranges, and joins those that touch.
+pub(super) fn joined(mut ranges: Vec<RangeInclusive<Offset>>) -> Vec<RangeInclusive<Offset>> {
+    ranges.sort_by_key(|range| *range.start());
+    ranges.dedup_by(|later, earlier| {
+        let touches = *later.start() <= earlier.end().saturating_add(1);
+        if touches {
+            *earlier = *earlier.start()..=*earlier.end().max(later.end());
+        }
+        touches
+    });
+    ranges
 }
 
 /// Streams a format 2 receipt to `write`, verifying each piece first. Writes nothing if there is no evidence.
@@ -58,11 +62,11 @@ pub fn export_bundle(
 ) -> Result<Exported, ExportError> {
     let known = global.topic(&selection.topic).ok_or_else(|| ExportError::UnknownTopic(selection.topic.clone()))?;
     let mut cursors = Cursor::all(global, &known, selection)?;
-    let mut writer = Writer::new(global, &known, &cursors, TITLE)?;
+    let mut writer = Writer::new(global, &known, &cursors, Format::Evidence)?;
     let mut exported = Exported::default();
     for cursor in &mut cursors {
         while let Some(section) = cursor.next_section()? {
-            writer.section(section)?.iter().try_for_each(|story| exported.add(story, None))?;
+            writer.section(section)?.iter().for_each(|story| exported.add(story));
             write(writer.frames.take())?;
         }
     }
@@ -83,7 +87,7 @@ impl Writer {
         global: &GlobalLedger,
         known: &KnownTopic,
         cursors: &[Cursor<'_>],
-        title: &[u8],
+        format: Format,
     ) -> Result<Self, ExportError> {
         let mut carried = carried_for(global, cursors.iter().map(|cursor| cursor.view.ledger()));
         let needs_signers = carried.keyring().has_members() || global.system().has_cards();
@@ -97,8 +101,8 @@ impl Writer {
         let mut head = head(global, known.leaf_index, &mut carried)?;
         let sent_ms = cursors.iter().map(Cursor::first_sent_ms).collect::<Result<Vec<_>, _>>()?;
         head.cards = carried.cards(&global.view(LedgerId::SYSTEM), sent_ms.into_iter().min().unwrap_or(u64::MAX));
-        let verifier = Verifier::new(&head, global.genesis(), carried.expected())?;
-        let mut frames = FrameWriter::titled(title);
+        let verifier = Verifier::new(format, &head, global.genesis(), carried.expected())?;
+        let mut frames = FrameWriter::titled(format.title());
         frames.push(&head.to_bytes());
         Ok(Writer { frames, verifier, carried, is_empty: true })
     }
@@ -111,6 +115,18 @@ impl Writer {
         self.frames.push(&section.to_bytes());
         self.is_empty = false;
         Ok(stories)
+    }
+
+    /// Writes what the receipt discloses of the last section's next batch, and adds it to that batch's stories.
+    pub fn content(
+        &mut self,
+        disclosure: &Disclosure,
+        stories: &mut [Story],
+        read: ReadBatch,
+    ) -> Result<(), ExportError> {
+        disclosure.show_in(stories, read)?;
+        self.frames.push(&disclosure.to_bytes());
+        Ok(())
     }
 
     /// Returns the file's last bytes or, if no section was written, the error that says why.
@@ -158,9 +174,9 @@ pub(super) struct Cursor<'a> {
     /// Whether this is a file's receipt. If so, it omits evidence that says nothing about the file's content. It also
     /// omits drops, because one drop can name a thousand other files.
     pub is_of_file: bool,
-    pub next: Offset,
-    pub last: Offset,
-    /// The ranges to export. Offsets between `next` and `last` that are outside them are skipped.
+    next: Offset,
+    last: Offset,
+    /// The ranges to export, which ascend and do not touch.
     ranges: Vec<RangeInclusive<Offset>>,
     /// The size of the ledger's tree when the export began.
     tree_size: u64,
@@ -218,17 +234,49 @@ impl<'a> Cursor<'a> {
         let next = *offsets.start();
         let last = *offsets.end().min(&(end - 1));
         let receiver = receiver.as_ref();
+        let listed = selection.ranges_in(ledger.partition).unwrap_or_else(|| vec![0..=Offset::MAX]);
+        let within = listed.into_iter().map(|range| next.max(*range.start())..=last.min(*range.end()));
         Cursor {
             view: global.view(ledger),
             receiver,
             is_of_file: false,
             next,
             last,
-            ranges: selection.ranges_in(ledger.partition).unwrap_or_else(|| vec![0..=Offset::MAX]),
+            ranges: within.filter(|range| !range.is_empty()).collect(),
             tree_size,
             newest_leaf: 0,
             epoch: 1,
         }
+    }
+
+    /// Whether all these offsets are to be exported.
+    pub fn selects(&self, offsets: RangeInclusive<Offset>) -> bool {
+        let place = self.ranges.partition_point(|range| range.end() < offsets.end());
+        self.ranges.get(place).is_some_and(|range| range.contains(offsets.start()))
+    }
+
+    /// Returns the offsets of the batches of which only a part is to be exported, in order.
+    pub fn cut_batches(&self, global: &GlobalLedger) -> Result<Vec<RangeInclusive<Offset>>, SourceError> {
+        let mut cut: Vec<RangeInclusive<Offset>> = Vec::new();
+        for range in &self.ranges {
+            for end in [range.start(), range.end()] {
+                if cut.last().is_some_and(|known| known.contains(end)) {
+                    continue;
+                }
+                let batch = global.sent_at(self.view.ledger(), *end)?.map(|batch| batch.offsets());
+                cut.extend(batch.filter(|batch| !range.contains(batch.start()) || !range.contains(batch.end())));
+            }
+        }
+        Ok(cut)
+    }
+
+    /// Widens the export to whole batches. The cursor must not have moved yet.
+    pub fn widen(&mut self, global: &GlobalLedger) -> Result<(), SourceError> {
+        let cut = self.cut_batches(global)?;
+        self.ranges = joined(self.ranges.drain(..).chain(cut).collect());
+        self.next = self.ranges.first().map_or(self.next, |first| *first.start());
+        self.last = self.ranges.last().map_or(self.last, |last| *last.end());
+        Ok(())
     }
 
     fn add_signers(mut self, carried: &mut Carried) -> Result<(), ExportError> {
@@ -262,19 +310,28 @@ impl<'a> Cursor<'a> {
         Ok(spans)
     }
 
-    /// Up to `count` spans of the next range that has any.
+    /// Up to `count` spans of the next range that has any. Further ranges are added while they begin in the same batch,
+    /// so that the records which are chosen from one batch share a section.
     fn next_spans(&self, count: usize) -> Result<Vec<Span>, ExportError> {
+        let mut spans: Vec<Span> = Vec::new();
         for range in &self.ranges[self.ranges.partition_point(|range| *range.end() < self.next)..] {
-            let spans = self.view.spans(self.next.max(*range.start())..=self.last.min(*range.end()), count)?;
-            if !spans.is_empty() {
-                return Ok(spans);
+            let end = spans.last().map_or(Offset::MAX, |span| *span.batch.offsets().end());
+            if spans.len() == count || *range.start() > end {
+                break;
+            }
+            let offsets = self.next.max(*range.start())..=end.min(*range.end());
+            let is_cut_short = end < *range.end();
+            spans.extend(self.view.spans(offsets, count - spans.len())?);
+            if is_cut_short {
+                break;
             }
         }
-        Ok(Vec::new())
+        Ok(spans)
     }
 
     /// Builds a section from as many of these spans as fit, and moves the cursor past them.
     pub fn advance(&mut self, mut spans: Vec<Span>) -> Result<Option<Section>, ExportError> {
+        spans.truncate(CLAIMS_MAX);
         while let Some(mut section) = self.section(&spans)? {
             let unproved = self.include_batches(&mut section, &spans)?;
             if !unproved.is_empty() {

@@ -4,7 +4,7 @@
 //! conflicting certificates.
 
 use super::export::{carried_for, head, steps};
-use super::frames::{FrameReader, FrameWriter, decode, read_up_to};
+use super::frames::{Format, FrameReader, FrameWriter, decode, read_up_to};
 use super::verify::{Verifier, follow};
 use super::{Certified, Head};
 use crate::receipt::{ExportError, Orderers, ParseError, VerifyError};
@@ -67,7 +67,7 @@ pub fn verify_fork(
     if frames.read()?.is_some() {
         return Err(malformed("it has more than two frames"));
     }
-    let created = Verifier::new(&head, genesis, changes)?.created;
+    let created = Verifier::new(Format::Evidence, &head, genesis, changes)?.created;
     let checkpoint = &fork.earlier.checkpoint;
     let mut trusted = created.partition(checkpoint.ledger.partition)?;
     follow(&steps, &mut trusted)?;

@@ -8,8 +8,40 @@ use std::io::Read;
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, DecodeError};
 
-pub(crate) const TITLE: &[u8] = b"waybill-receipt@v2\n";
-pub(crate) const CONTENT_TITLE: &[u8] = b"waybill-receipt@v3\n";
+/// The formats of a bundle. Each adds to the one before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Format {
+    /// Format 2 has evidence alone.
+    Evidence,
+    /// Format 3 can have whole batches.
+    Batches,
+    /// Format 4 can have chosen records, and the entries in which parties sign for single records.
+    Records,
+}
+
+impl Format {
+    /// The length of every receipt's first line, in bytes.
+    pub const TITLE_BYTES: usize = Format::Evidence.title().len();
+
+    pub const fn title(self) -> &'static [u8] {
+        match self {
+            Format::Evidence => b"waybill-receipt@v2\n",
+            Format::Batches => b"waybill-receipt@v3\n",
+            Format::Records => b"waybill-receipt@v4\n",
+        }
+    }
+
+    /// The format of a file with this first line.
+    pub fn of_title(title: &[u8]) -> Option<Self> {
+        [Format::Evidence, Format::Batches, Format::Records].into_iter().find(|format| format.title() == title)
+    }
+
+    /// Whether each section is followed by a frame for each of its batches.
+    pub fn has_content(self) -> bool {
+        self >= Format::Batches
+    }
+}
+
 /// The size limit of a frame's body that holds a batch.
 pub(super) const CONTENT_BYTES_MAX: usize = 128 << 20;
 /// The size limit of any other frame's body. It bounds a verifier's memory.
@@ -35,7 +67,7 @@ pub(crate) struct FrameWriter {
 impl FrameWriter {
     #[cfg(any(test, feature = "fuzzing"))]
     pub fn new() -> Self {
-        FrameWriter::titled(TITLE)
+        FrameWriter::titled(Format::Evidence.title())
     }
 
     pub fn titled(title: &[u8]) -> Self {
@@ -114,7 +146,7 @@ pub(super) fn decode<T: Codec>(bytes: &Bytes) -> Result<T, ParseError> {
 /// Recomputes the checksums of an altered bundle, as a forger would.
 #[cfg(feature = "fuzzing")]
 pub(crate) fn with_checksums(file: &[u8]) -> Vec<u8> {
-    let frames = Bytes::copy_from_slice(file.get(TITLE.len()..).unwrap_or_default());
+    let frames = Bytes::copy_from_slice(file.get(Format::TITLE_BYTES..).unwrap_or_default());
     let mut input = waybill_types::codec::Reader::new(frames);
     let mut writer = FrameWriter::new();
     while let Ok((body, _)) = <(Bytes, Checksum)>::decode(&mut input) {

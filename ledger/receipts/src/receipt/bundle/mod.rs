@@ -1,14 +1,16 @@
-//! This module implements the binary receipt formats 2 and 3, called *bundles*.
+//! This module implements the binary receipt formats 2 to 4, called *bundles*.
 //!
 //! A bundle has a [`Head`] that proves the topic, followed by [`Section`]s with the evidence for a few hundred batches
-//! each. Format 3 adds the batches themselves. Writer and verifier hold one section at a time, so memory use does not
-//! depend on the bundle's size.
+//! each. Format 3 adds the batches themselves, and format 4 chosen records of them. Writer and verifier hold one
+//! section at a time, so memory use does not depend on the bundle's size.
 //!
 //! Anything that a verifier can derive is left out: the ledger's identity, the roots of envelopes, levels and
 //! organisations.
 
 mod certified;
+mod choosing;
 mod content;
+mod cut;
 mod export;
 mod fork;
 mod frames;
@@ -18,13 +20,16 @@ mod verify;
 pub(super) use certified::Certified;
 #[cfg(test)]
 pub(super) use certified::Extract;
+pub use choosing::{export_record_roots, first_without_roots};
 pub use content::{ContentIo, Exported, Extent, export_content, export_content_in_memory};
+pub use cut::cut_to_records;
 pub use export::{Selection, export_bundle};
 pub use fork::{ProvedFork, export_fork, verify_fork};
+pub(super) use frames::Format;
 #[cfg(feature = "fuzzing")]
 pub(crate) use frames::with_checksums;
 #[cfg(test)]
-pub(super) use frames::{CONTENT_TITLE, FrameReader, FrameWriter, TITLE};
+pub(super) use frames::{FrameReader, FrameWriter};
 pub use narrow::narrow;
 pub use verify::{Stories, stories, stories_with};
 

@@ -3,8 +3,8 @@
 //! That needs no node, because the Merkle paths of the remaining leaves can be computed from the leaves that are
 //! removed.
 
-use super::frames::{CONTENT_BYTES_MAX, CONTENT_TITLE, FrameReader, FrameWriter, TITLE, decode, read_up_to};
-use super::verify::{Verifier, show_content, stories_with};
+use super::frames::{CONTENT_BYTES_MAX, Format, FrameReader, FrameWriter, decode, read_up_to};
+use super::verify::{Verifier, stories_with};
 use super::{Certified, Section};
 use crate::receipt::{ParseError, RECEIPT_BYTES_MAX, ReadBatch, Story, VerifyError, received};
 use bytes::Bytes;
@@ -23,17 +23,16 @@ pub fn narrow(
     read: ReadBatch,
     mut is_kept: impl FnMut(&[Story]) -> bool,
 ) -> Result<Vec<u8>, VerifyError> {
-    let title = read_up_to(&mut input, TITLE.len())?;
-    let has_content = title == CONTENT_TITLE;
-    if title != TITLE && !has_content {
+    let title = read_up_to(&mut input, Format::TITLE_BYTES)?;
+    let Some(format) = Format::of_title(&title) else {
         // The verifier reads format 1, and refuses anything else.
         let whole = [title, read_up_to(input, RECEIPT_BYTES_MAX)?].concat();
         let stories = stories_with(&whole[..], genesis, changes)?.collect::<Result<Vec<_>, _>>()?;
         return Ok(if is_kept(&stories) { whole } else { Vec::new() });
-    }
+    };
     let mut frames = FrameReader::new(input);
     let head = frames.read()?.unwrap_or_default();
-    let mut verifier = Verifier::new(&decode(&head)?, genesis, changes)?;
+    let mut verifier = Verifier::new(format, &decode(&head)?, genesis, changes)?;
     let mut part = PartWriter { output: FrameWriter::titled(&title), undecided: Vec::new(), steps: Vec::new() };
     part.output.push(&head);
 
@@ -57,9 +56,9 @@ pub fn narrow(
             }
             let shown_before = batch.len();
             batch.extend_from_slice(of_batch);
-            if has_content {
+            if format.has_content() {
                 let opening = frames.read_at_most(CONTENT_BYTES_MAX)?.ok_or(ParseError::NotCanonical)?;
-                show_content(&opening, &mut batch[shown_before..], read)?;
+                verifier.content(&opening, &mut batch[shown_before..], read)?;
                 pending.openings.push((id, opening));
             }
         }
@@ -74,9 +73,9 @@ pub fn narrow(
 }
 
 /// A batch's partition and first offset.
-type BatchId = (u32, Offset);
+pub(super) type BatchId = (u32, Offset);
 
-fn batch_of(story: &Story) -> BatchId {
+pub(super) fn batch_of(story: &Story) -> BatchId {
     (story.partition, *story.batch().start())
 }
 
@@ -88,7 +87,7 @@ struct PendingSection {
     stories: Vec<Story>,
     /// The stories whose batches have not been left out.
     kept: Vec<Story>,
-    /// The openings of those batches, which follow the section in format 3.
+    /// The openings of those batches, which follow the section in formats 3 and 4.
     openings: Vec<(BatchId, Bytes)>,
 }
 
@@ -120,6 +119,7 @@ impl PartWriter {
                 continue;
             }
             section.steps = self.steps.drain(..).map(|(_, step)| step).collect();
+            section.claims.retain(|claim| kept.iter().any(|story| story.offset == claim.first));
             let narrowed = narrow_section(section, cluster, &stories, &kept).ok_or(ParseError::NotCanonical)?;
             self.output.push(&narrowed.to_bytes());
             openings.iter().for_each(|(_, opening)| self.output.push(opening));
@@ -128,9 +128,14 @@ impl PartWriter {
     }
 }
 
-/// Reduces a section to the stories in `kept`. `stories` are all of the section's stories, one for each claim.
-fn narrow_section(mut section: Section, cluster: ClusterId, stories: &[Story], kept: &[Story]) -> Option<Section> {
-    section.claims.retain(|claim| kept.iter().any(|story| story.offset == claim.first));
+/// Removes from a section what its claims no longer need. `stories` are those that it had when it was verified, and
+/// `kept` are those from which its claims are now taken.
+pub(super) fn narrow_section(
+    mut section: Section,
+    cluster: ClusterId,
+    stories: &[Story],
+    kept: &[Story],
+) -> Option<Section> {
     let leaves = section.claims.iter().flat_map(|claim| claim.leaves.iter().copied()).collect();
     section.evidence = section.evidence.narrow(cluster, &leaves)?;
     section.inclusions = received::narrow(stories, &section.inclusions, kept)?;

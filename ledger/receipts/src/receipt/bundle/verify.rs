@@ -1,8 +1,8 @@
 //! This module verifies a receipt of any format, and yields its [`Story`] values.
 
-use super::frames::{CONTENT_BYTES_MAX, CONTENT_TITLE, FrameReader, TITLE, decode, read_up_to};
+use super::frames::{CONTENT_BYTES_MAX, Format, FrameReader, decode, read_up_to};
 use super::{Certified, Claim, Head, Section};
-use crate::receipt::content::Opened;
+use crate::receipt::content::Disclosure;
 use crate::receipt::step::{hand_over, take_over};
 use crate::receipt::verify::{Created, Trusted, event, verify_with};
 use crate::receipt::{Event, ParseError, RECEIPT_BYTES_MAX, ReadBatch, Story, VerifyError, received};
@@ -12,7 +12,7 @@ use std::io::Read;
 use waybill_ledger::epochs::takeover_in;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::state_machine::Topic;
-use waybill_types::{Certificate, ClusterId, DecodeError, Leaf, Member, NetworkChange, Offset};
+use waybill_types::{Certificate, ClusterId, DecodeError, Leaf, LedgerEntry, Member, NetworkChange, Offset};
 
 /// The maximum number of claims per section.
 pub(super) const CLAIMS_MAX: usize = 256;
@@ -31,20 +31,19 @@ pub fn stories_with<R: Read>(
 ) -> Result<Stories<R>, VerifyError> {
     let malformed = |what| ParseError::Encoding(DecodeError::Invalid(what));
     let read: ReadBatch = |_| Err("this verifier reads no records".into());
-    let mut start = read_up_to(&mut input, TITLE.len())?;
+    let mut start = read_up_to(&mut input, Format::TITLE_BYTES)?;
     if start == b"waybill-receipt@v1\n" {
         start.extend(read_up_to(input, RECEIPT_BYTES_MAX)?);
         let story = verify_with(&String::from_utf8(start).map_err(|_| malformed("it is not text"))?, genesis, changes)?;
         return Ok(Stories { ready: [story].into(), rest: None, read });
     }
-    let has_content = start == CONTENT_TITLE;
-    if start != TITLE && !has_content {
-        return Err(malformed("its first line is neither waybill-receipt@v1 nor waybill-receipt@v2 or @v3").into());
-    }
+    let format = Format::of_title(&start);
+    let format =
+        format.ok_or(malformed("its first line is neither waybill-receipt@v1 nor waybill-receipt@v2, @v3 or @v4"))?;
     let mut frames = FrameReader::new(input);
-    let verifier = Verifier::new(&decode(&frames.read()?.unwrap_or_default())?, genesis, changes)?;
+    let verifier = Verifier::new(format, &decode(&frames.read()?.unwrap_or_default())?, genesis, changes)?;
     let next = frames.read()?.ok_or(malformed("it has no evidence"))?;
-    let rest = Rest { frames, verifier, has_content, waiting: VecDeque::new(), next };
+    let rest = Rest { frames, verifier, waiting: VecDeque::new(), next };
     Ok(Stories { ready: VecDeque::new(), rest: Some(rest), read })
 }
 
@@ -61,7 +60,6 @@ pub struct Stories<R> {
 struct Rest<R> {
     frames: FrameReader<R>,
     verifier: Verifier,
-    has_content: bool,
     /// The stories of the last section whose batches have not come yet.
     waiting: VecDeque<Story>,
     /// The next frame, read ahead so that a file with one batch yields nothing unless it is intact.
@@ -75,7 +73,7 @@ impl<R: Read> Stories<R> {
         Stories { read, ..self }
     }
 
-    /// The topic of a receipt in format 2 or 3, until its last story is read.
+    /// The topic of a receipt in a binary format, until its last story is read.
     pub fn topic(&self) -> Option<&Topic> {
         self.rest.as_ref().map(|rest| &rest.verifier.created.topic)
     }
@@ -101,23 +99,14 @@ impl<R> Rest<R> {
     fn verify_next(&mut self, read: ReadBatch) -> Result<VecDeque<Story>, VerifyError> {
         let Some(batch) = self.waiting.front().map(Story::batch) else {
             self.waiting = self.verifier.section(&decode(&self.next)?)?.into();
-            return Ok(if self.has_content { VecDeque::new() } else { std::mem::take(&mut self.waiting) });
+            let has_content = self.verifier.format.has_content();
+            return Ok(if has_content { VecDeque::new() } else { std::mem::take(&mut self.waiting) });
         };
         let count = self.waiting.iter().take_while(|story| story.batch() == batch).count();
         let mut stories: VecDeque<_> = self.waiting.drain(..count).collect();
-        show_content(&std::mem::take(&mut self.next), stories.make_contiguous(), read)?;
+        self.verifier.content(&std::mem::take(&mut self.next), stories.make_contiguous(), read)?;
         Ok(stories)
     }
-}
-
-/// Checks the opening in a frame against the evidence of one batch, and adds its content to that batch's stories. The
-/// frame of a batch that is exported without content has no opening.
-pub(super) fn show_content(frame: &Bytes, stories: &mut [Story], read: ReadBatch) -> Result<(), VerifyError> {
-    if let Some(opening) = decode(frame)? {
-        let opened = Opened::new(&opening, &stories[0], read)?;
-        stories.iter_mut().try_for_each(|story| opened.show_in(story))?;
-    }
-    Ok(())
 }
 
 impl<R: Read> Iterator for Stories<R> {
@@ -132,6 +121,7 @@ impl<R: Read> Iterator for Stories<R> {
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub created: Created,
+    format: Format,
     /// The partition of the previous section.
     partition: Option<Trusted>,
     /// Partition and last offset of the previous claim.
@@ -139,7 +129,7 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
-    pub fn new(head: &Head, genesis: &Genesis, changes: &[NetworkChange]) -> Result<Self, VerifyError> {
+    pub fn new(format: Format, head: &Head, genesis: &Genesis, changes: &[NetworkChange]) -> Result<Self, VerifyError> {
         const SECTION: &str = "the topic's creation";
         let mut system = Trusted::system(genesis, changes.iter().chain(&head.changes));
         if head.network != system.network {
@@ -151,7 +141,7 @@ impl Verifier {
         let topic =
             Topic::from_leaf(&creator.org, &leaf).ok_or_else(|| error(SECTION, "the entry creates no topic"))?;
         let created = Created::new(genesis, topic, system, &certificate, &head.cards)?;
-        Ok(Verifier { created, partition: None, reached: None })
+        Ok(Verifier { created, format, partition: None, reached: None })
     }
 
     /// The cluster id of the previous section's ledger.
@@ -159,10 +149,21 @@ impl Verifier {
         self.partition.as_ref().map(|trusted| trusted.cluster)
     }
 
+    /// Checks the frame that follows a section for one batch, and adds its content to that batch's stories.
+    pub fn content(&self, frame: &Bytes, stories: &mut [Story], read: ReadBatch) -> Result<Disclosure, VerifyError> {
+        let disclosure = decode(frame)?;
+        if matches!(disclosure, Disclosure::Records(_)) && self.format < Format::Records {
+            return Err(ParseError::NotCanonical.into());
+        }
+        disclosure.show_in(stories, read)?;
+        Ok(disclosure)
+    }
+
     /// Verifies a section, and returns at least one story.
     pub fn section(&mut self, section: &Section) -> Result<Vec<Story>, VerifyError> {
         let partition = section.partition;
-        if !(1..=CLAIMS_MAX).contains(&section.claims.len()) {
+        let has_roots = || section.evidence.entries().any(|(_, entry)| matches!(entry, LedgerEntry::RecordRoots(_)));
+        if !(1..=CLAIMS_MAX).contains(&section.claims.len()) || self.format < Format::Records && has_roots() {
             return Err(ParseError::NotCanonical.into());
         }
         let current = self.partition.take().filter(|trusted| trusted.ledger.partition == partition);

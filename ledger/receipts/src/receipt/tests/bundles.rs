@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::audit;
-use crate::receipt::bundle::{FrameReader, FrameWriter, Section, TITLE};
+use crate::receipt::bundle::{Format, FrameReader, FrameWriter, Section};
 use crate::receipt::content_fixture::bundle;
 use bytes::Bytes;
 use std::ops::RangeInclusive;
@@ -207,7 +207,7 @@ fn a_batch_that_spans_sections_is_kept_or_left_out_whole() {
     orders.execute(START_MS + 6_000, vec![(2, (16..316).map(|offset| receive(offset, offset)).collect())]);
     orders.certify(&[0, 1, 2]);
     let file = bundle(&anchored(Archive::temporary(), &[&system, &orders]), 16..=Offset::MAX);
-    let mut reader = FrameReader::new(&file[TITLE.len()..]);
+    let mut reader = FrameReader::new(&file[Format::TITLE_BYTES..]);
     assert_eq!(std::iter::from_fn(|| reader.read().unwrap()).count(), 3, "a head and two sections");
 
     let stories = told(&file, &genesis).unwrap();
@@ -253,7 +253,7 @@ fn a_topic_is_bundled_section_by_section_across_epochs_and_partitions() {
         assert!(part.len() < file.len() / 8, "{} bytes for {kept:?}", part.len());
     }
 
-    let mut reader = FrameReader::new(&file[TITLE.len()..]);
+    let mut reader = FrameReader::new(&file[Format::TITLE_BYTES..]);
     let frames: Vec<_> = std::iter::from_fn(|| reader.read().unwrap()).collect();
     assert!(frames[1..].iter().map(|frame| Section::from_bytes(frame).unwrap().evidence.epoch).eq([1, 2, 2, 1]));
     for (order, reason) in

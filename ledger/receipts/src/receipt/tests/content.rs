@@ -4,7 +4,7 @@ use super::bundles::told;
 use super::vectors::{Draft, check};
 use super::*;
 use crate::audit;
-use crate::receipt::bundle::{CONTENT_TITLE, FrameReader, FrameWriter, Section};
+use crate::receipt::bundle::{Format, FrameReader, FrameWriter, Section};
 use crate::receipt::content_fixture::{Stocked, manifest};
 use bytes::Bytes;
 use waybill_ledger::fixture::rooted;
@@ -13,8 +13,8 @@ use waybill_types::files::{DropFiles, DropReason, Guard, Piece, PieceKind};
 use waybill_types::{LedgerEntry, Salt, hex};
 
 /// The receipt with other frames, and correct checksums.
-fn forged(file: &[u8], change: impl FnOnce(&mut Vec<Bytes>)) -> Vec<u8> {
-    let (title, rest) = file.split_at(CONTENT_TITLE.len());
+pub(super) fn forged(file: &[u8], change: impl FnOnce(&mut Vec<Bytes>)) -> Vec<u8> {
+    let (title, rest) = file.split_at(Format::TITLE_BYTES);
     let mut reader = FrameReader::new(rest);
     let mut writer = FrameWriter::titled(title);
     let mut frames: Vec<_> = std::iter::from_fn(|| reader.read().unwrap()).collect();
@@ -23,7 +23,7 @@ fn forged(file: &[u8], change: impl FnOnce(&mut Vec<Bytes>)) -> Vec<u8> {
     writer.finish()
 }
 
-fn edit<T: Codec>(frame: &mut Bytes, change: impl FnOnce(&mut T)) {
+pub(super) fn edit<T: Codec>(frame: &mut Bytes, change: impl FnOnce(&mut T)) {
     let mut value = T::from_bytes(frame).unwrap();
     change(&mut value);
     *frame = value.to_bytes();

@@ -5,7 +5,7 @@
 use super::bundles::told;
 use super::vectors::{Draft, Part, record};
 use super::*;
-use crate::receipt::bundle::{CONTENT_TITLE, FrameReader, FrameWriter, TITLE};
+use crate::receipt::bundle::{Format, FrameReader, FrameWriter};
 use crate::receipt::content_fixture::{Stocked, batches, opening, sent};
 use waybill_ledger::fixture::{ORDERS_0, anchored, change, member, root, rooted, sign_as_root};
 use waybill_ledger::genesis::Agreement;
@@ -21,7 +21,7 @@ fn genesis() -> Genesis {
     Genesis { name: "two-signatures".into(), rules: "0.4".parse().unwrap(), ..rooted() }
 }
 
-fn signed_by_founders(genesis: &Genesis) -> Agreement {
+pub(super) fn signed_by_founders(genesis: &Genesis) -> Agreement {
     let mut agreement = Agreement::new(genesis.clone());
     for part in genesis.founding().parts {
         agreement.sign(&part, false, |bytes| sign_as_root(part.org.id.as_str(), bytes)).unwrap();
@@ -51,12 +51,16 @@ fn publish(card: SignedCard) -> LedgerEntry {
 
 /// Three organisations have cards, and acme has a topic on its node 1.
 fn network(content: &str) -> (Chain, Chain) {
+    network_of(&genesis(), content)
+}
+
+pub(super) fn network_of(genesis: &Genesis, content: &str) -> (Chain, Chain) {
     let mut create = fixture::create_orders(&[1]);
     if let LedgerEntry::System(SystemChange::CreateTopic(create)) = &mut create {
         create.partitions.truncate(1);
         create.settings.push((waybill_ledger::state_machine::CONTENT.into(), content.into()));
     }
-    let mut system = Chain::system(&genesis());
+    let mut system = Chain::system(genesis);
     let outcomes = system.execute(
         START_MS,
         vec![
@@ -67,12 +71,12 @@ fn network(content: &str) -> (Chain, Chain) {
     );
     assert_eq!(outcomes, [Outcome::Recorded; 4]);
     system.certify(&[0, 1, 2]);
-    let orders = Chain::partition(&genesis(), &system, ORDERS_0);
+    let orders = Chain::partition(genesis, &system, ORDERS_0);
     (system, orders)
 }
 
 /// Executes and certifies a block for each node's entries, a second apart.
-fn order(orders: &mut Chain, blocks: Vec<(u32, Vec<LedgerEntry>)>) {
+pub(super) fn order(orders: &mut Chain, blocks: Vec<(u32, Vec<LedgerEntry>)>) {
     for block in blocks {
         let outcomes = orders.execute(START_MS + 1000 * orders.blocks.len() as u64, vec![block]);
         assert!(!outcomes.iter().any(|outcome| matches!(outcome, Outcome::Rejected(_))), "{outcomes:?}");
@@ -86,18 +90,18 @@ fn ledger(content: &str, blocks: Vec<(u32, Vec<LedgerEntry>)>) -> GlobalLedger {
     anchored(Archive::temporary(), &[&system, &orders])
 }
 
-fn batch(first: Offset, last: Offset, payload: &Opening) -> ReceivedBatch {
+pub(super) fn batch(first: Offset, last: Offset, payload: &Opening) -> ReceivedBatch {
     ReceivedBatch { sender: org("acme"), first, last, commitment: payload.commitment() }
 }
 
-fn receive_batches(revision: u32, batches: &[ReceivedBatch]) -> LedgerEntry {
+pub(super) fn receive_batches(revision: u32, batches: &[ReceivedBatch]) -> LedgerEntry {
     let first = batches[0].first;
     let last = batches[batches.len() - 1].last;
     let batches = Some(BatchesRoot::new(revision, batches));
     LedgerEntry::Receive(Receive { first, last, salts: Digest([2; 32]), batches })
 }
 
-fn receive_again(revision: u32, batch: &ReceivedBatch) -> LedgerEntry {
+pub(super) fn receive_again(revision: u32, batch: &ReceivedBatch) -> LedgerEntry {
     let batches = BatchesRoot::new(revision, [batch]);
     LedgerEntry::ReceiveAgain(ReceiveAgain { first: batch.first, last: batch.last, salts: Digest([2; 32]), batches })
 }
@@ -144,8 +148,8 @@ fn history(payload: &Opening, signed: &Opening) -> Draft {
 /// Checks a draft in all three formats.
 fn check_draft(name: &str, draft: &Draft, payload: &Opening) {
     let bundle = draft.bundle();
-    let mut frames = FrameReader::new(&bundle[TITLE.len()..]);
-    let mut with_content = FrameWriter::titled(CONTENT_TITLE);
+    let mut frames = FrameReader::new(&bundle[Format::TITLE_BYTES..]);
+    let mut with_content = FrameWriter::titled(Format::Batches.title());
     while let Some(frame) = frames.read().unwrap() {
         with_content.push(&frame);
     }

@@ -1,0 +1,53 @@
+//! This module waits for the parties' roots over a batch's records before an export needs them, and says why a root is
+//! missing.
+
+use crate::missing_evidence::MissingEvidence;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use waybill_consensus::node::{Awaited, Node};
+use waybill_node::record_roots::why_never_signed;
+use waybill_receipts::receipt::{ExportError, Obstacle, Selection, first_without_roots};
+use waybill_storage::hint::Hint;
+use waybill_tasks::blocking;
+use waybill_types::{LedgerId, TopicId};
+
+/// How long an export waits for a root. A receiver signs it only after its receipt, and each needs a certificate.
+const SIGNED_WITHIN: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Waits until every party has signed for the single records of the batches that the selection cuts, unless that
+/// cannot happen. The export that follows reports a root that is still missing, and any other error.
+pub(crate) async fn await_roots(node: &Node, topic: TopicId, selection: &Selection) {
+    let deadline = Instant::now() + SIGNED_WITHIN;
+    let is_expected = async || {
+        let node = node.clone();
+        let selection = selection.clone();
+        let lacking =
+            blocking(move || first_without_roots(node.global(), topic, &selection).map(|found| (node, found)));
+        let Some((node, Some((ledger, offset)))) = lacking.await.or_log("an export does not wait for roots") else {
+            return false;
+        };
+        why_never_signed(&node, ledger, offset).or_log("an export does not wait for roots") == Some(None)
+    };
+    let mut has_waited = false;
+    while Instant::now() < deadline && is_expected().await {
+        has_waited = true;
+        // This asks the parties to sign what they have deferred. The caller has been warned of missing evidence.
+        let _ = MissingEvidence::await_topic(node, topic, Awaited::Evidence).await;
+        sleep(PAUSE).await;
+    }
+    if has_waited {
+        let _ = MissingEvidence::await_topic(node, topic, Awaited::Countersignature).await;
+    }
+}
+
+/// Keeps an export's error from blaming a party for a root that nobody was to sign.
+pub(crate) fn with_reason(node: &Node, topic: TopicId, mut error: ExportError) -> ExportError {
+    if let ExportError::PartOfBatch { partition, first, obstacle: obstacle @ Obstacle::Unsigned(_), .. } = &mut error
+        && let Some(Some(reason)) =
+            why_never_signed(node, LedgerId::new(topic, *partition), *first).or_log("the party is named instead")
+    {
+        *obstacle = Obstacle::NeverSigned(reason);
+    }
+    error
+}
