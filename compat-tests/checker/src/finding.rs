@@ -64,6 +64,8 @@ pub enum Kind {
     Unanswered,
     /// An owner's node no longer goes by a confirmed creation, deletion, new partition, retention or revocation.
     Undone,
+    /// A record cannot be proved without the other records of its batch.
+    Bundled,
 }
 
 /// One case of a broken promise.
@@ -93,6 +95,7 @@ impl Kind {
             Kind::Incomplete | Kind::Destroyed => 12,
             Kind::Accused | Kind::Panic | Kind::Stuck | Kind::Unanswered => 13,
             Kind::Undone => 14,
+            Kind::Bundled => 15,
         }
     }
 

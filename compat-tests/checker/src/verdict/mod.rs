@@ -12,6 +12,7 @@
 //! | `signatures` | that what consumers got is signed for, and is in receipt archives | 3, 4 |
 //! | `stores` | what disks, buckets and databases have, and what erasures' confirmations say of them | 5, 6, 8, 9, 10 |
 //! | `receipts` | that audits are complete and agree, and that receipts prove them | 2, 11 |
+//! | `single_records` | that one record of a batch can be proved without its neighbours | 15 |
 //! | `exports` | that a successor can export what its predecessor could | 6 |
 //! | `health` | readiness, alerts and logs | 13 |
 //! | `decisions` | that owners' topics, settings and revocations are as their operators have left them | 14 |
@@ -25,6 +26,7 @@ mod health;
 mod reading;
 mod receipts;
 mod signatures;
+mod single_records;
 mod stores;
 #[cfg(test)]
 mod tests;
@@ -131,6 +133,7 @@ pub fn judge(network: &mut dyn Network, setup: &Setup) -> Vec<Finding> {
     verdict.patiently(Verdict::check_archives);
     verdict.patiently(Verdict::check_audits);
     verdict.patiently(Verdict::check_receipts);
+    verdict.patiently(Verdict::check_single_records);
     verdict.check_stores();
     verdict.once(Verdict::check_health);
     verdict.findings

@@ -69,6 +69,7 @@ guards! {
     Stuck: a_node_that_is_not_ready,
     Unanswered: a_node_that_lists_nothing,
     Undone: a_private_topic_that_goes_back_to_its_owners_backup,
+    Bundled: a_reader_that_signs_for_no_single_record,
 }
 
 #[test]
@@ -298,6 +299,13 @@ fn a_reader_that_does_not_sign_for_a_rewrite(sim: &mut Sim) -> Vec<Kind> {
     let number = write_a_pair(sim);
     sim.erase_record("orders", number);
     sim.shows("acme", "/v1/audit/orders", "rewritten by acme");
+    judge(sim)
+}
+
+fn a_reader_that_signs_for_no_single_record(sim: &mut Sim) -> Vec<Kind> {
+    begin(sim, orders());
+    sim.misbehave("globex", "withhold-record-roots");
+    write_a_pair(sim);
     judge(sim)
 }
 

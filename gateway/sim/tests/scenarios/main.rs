@@ -54,6 +54,7 @@ mod sealing;
 mod seeds;
 mod shares;
 mod siblings;
+mod single_records;
 mod snapshots;
 mod stalls;
 mod takeovers;
