@@ -105,14 +105,19 @@ fn produce_counting(target: Target, production: &Production, timing: Timing, don
     config.set("acks", "all").set("queue.buffering.max.messages", "100000").set("queue.buffering.max.kbytes", "65536");
     let producer: BaseProducer<Acknowledged> =
         config.create_with_context(Acknowledged::default()).expect("a producer's configuration");
-    let value = incompressible(production.record_bytes);
+    let values = values(production);
+    let mut values = values.iter().cycle();
+    let value_bytes = production.record_bytes as u64;
     let acknowledged = || producer.context().count();
     let mut partition = 0;
     let mut send_batch = || {
-        if acknowledged().saturating_sub(done(acknowledged())) * value.len() as u64 > LEAD_BYTES_MAX {
+        if acknowledged().saturating_sub(done(acknowledged())) * value_bytes > LEAD_BYTES_MAX {
             return thread::sleep(Duration::from_millis(1));
         }
-        (0..production.records_per_batch()).for_each(|_| send(&producer, target.topic, partition, &value));
+        values
+            .by_ref()
+            .take(production.records_per_batch())
+            .for_each(|it| send(&producer, target.topic, partition, it));
         partition = (partition + 1) % target.partitions;
         producer.poll(Duration::ZERO);
     };
@@ -129,13 +134,27 @@ fn produce_counting(target: Target, production: &Production, timing: Timing, don
         }
         take_reports(&producer);
         let records = done(acknowledged()) - before;
-        window.close(records, records * value.len() as u64)
+        window.close(records, records * value_bytes)
     };
     timing.warm_until_level(&mut send_for);
     let rate = send_for(timing.length);
     producer.purge(PurgeConfig::default().queue());
     producer.flush(LIMIT).expect("the rest delivered");
     rate
+}
+
+/// Returns the values that a producer sends in turn. For a codec they all differ within a batch, since equal ones would
+/// shrink to nothing.
+fn values(production: &Production) -> Vec<Vec<u8>> {
+    const WORDS: [&str; 8] = ["order ", "item ", "bolts ", "price ", "quantity ", "delivery ", "customer ", "EUR "];
+    if production.codec.is_none() {
+        return vec![incompressible(production.record_bytes)];
+    }
+    let length = production.record_bytes * production.records_per_batch();
+    let choices = incompressible(length);
+    let words = choices.as_chunks().0.iter().map(|[word, number]| format!("{}{number} ", WORDS[usize::from(word % 8)]));
+    let text = words.collect::<String>().into_bytes();
+    text[..length].chunks(production.record_bytes).map(<[u8]>::to_vec).collect()
 }
 
 /// Produces so many records as fast as acknowledgements come, and waits until all are acknowledged.

@@ -15,6 +15,8 @@ pub struct Production {
     pub idempotent: bool,
     /// The most requests in flight, unless that is the client's default.
     pub in_flight: Option<u32>,
+    /// The codec, if batches are compressed. The values are then text that shrinks to about a third.
+    pub codec: Option<&'static str>,
 }
 
 /// Records of 1 KiB, 100 B and 10 KiB in batches of 1 MB, 64 KiB and 16 KiB, the last being the Java client's default.
@@ -57,12 +59,13 @@ impl Production {
             ("enable.idempotence", self.idempotent.to_string()),
         ];
         settings.extend(self.in_flight.map(|requests| ("max.in.flight", requests.to_string())));
+        settings.extend(self.codec.map(|codec| ("compression.type", codec.to_owned())));
         settings
     }
 }
 
 const fn production(name: &'static str, record_bytes: usize, batch_bytes: u32, linger_ms: u32) -> Production {
-    Production { name, record_bytes, batch_bytes, linger_ms, idempotent: false, in_flight: None }
+    Production { name, record_bytes, batch_bytes, linger_ms, idempotent: false, in_flight: None, codec: None }
 }
 
 const fn idempotent(production: Production) -> Production {

@@ -8,9 +8,11 @@
 //! | `100-topics` | 50 records a second; also with each `--against`, which is another build or `kafka` with MirrorMaker |
 //! | `1000-topics` | the same over ten times as many topics |
 //! | `readers` | the ledger for one record a second, with one reader and with twelve |
+//! | `record-roots` | only on request: the throughput with proofs of single records, over that without |
 //! | `soak` | only on request: whether ledgers stop growing with `evidence.retention` |
 
 mod load;
+mod record_roots;
 mod soak;
 mod usage;
 mod waybill;
@@ -67,6 +69,9 @@ pub fn measure(options: &Options) -> Result<(), String> {
         println!(
             "ledger: {one:.2} KB with one reader, {many:.2} with {MANY_READERS}, {further:.2} for each further one"
         );
+    }
+    if !options.only.is_empty() && options.wants("record-roots") {
+        record_roots::run(options);
     }
     if !options.only.is_empty() && options.wants("soak") {
         soak::run(length);

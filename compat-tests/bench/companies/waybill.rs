@@ -77,6 +77,11 @@ impl Companies {
         self.0[0].kafka()
     }
 
+    /// Acme, and the first reader.
+    pub fn ends(&self) -> [&Machine; 2] {
+        [&self.0[0], &self.0[1]]
+    }
+
     /// The sizes of acme's archive and of the first reader's. Files may come and go meanwhile.
     pub fn archive_bytes(&self) -> [f64; 2] {
         let size = |file: &Path| file.metadata().map_or(0.0, |found| found.len() as f64);
