@@ -13,6 +13,9 @@ use crate::librdkafka::{produce_texts, read_all, texts, topics};
 use crate::wait::{LIMIT, eventually};
 use crate::{binary, http};
 
+/// The variable and the command from which a test's node gets the secret for its keys.
+pub const KEY_COMMAND: (&str, &str) = ("WAYBILL_KEY_COMMAND", "echo 0123456789abcdef0123456789abcdef");
+
 /// A machine with at most one node, in its directory `node`. Commands find that node without flags.
 ///
 /// Where [services are wanted](Service::is_wanted), its first start installs the node. It then has no [`Process`].
@@ -100,7 +103,8 @@ impl Machine {
         self.program.as_deref().unwrap_or_else(|| binary::waybill())
     }
 
-    fn command_of(&self, program: &Path, words: &str) -> Command {
+    /// Another program with these words, in the machine's home and with its variables.
+    pub fn command_of(&self, program: &Path, words: &str) -> Command {
         let mut command = Command::new(program);
         command.args(words.split_whitespace());
         at_home(&mut command, self.home.path());

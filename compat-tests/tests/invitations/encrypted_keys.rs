@@ -8,7 +8,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use waybill_compat_tests::companies::Machine;
+use waybill_compat_tests::companies::{KEY_COMMAND, Machine};
 use waybill_compat_tests::librdkafka::{create_topic, produce_texts, read_all, texts};
 use waybill_compat_tests::organisations::{Organisations, free_port};
 use waybill_compat_tests::s3::Key;
@@ -18,7 +18,7 @@ use waybill_compat_tests::{binary, command};
 
 use crate::failures::separate_connector::{NODES, STORAGE};
 
-const OF_NODE: &str = "WAYBILL_KEY_COMMAND";
+const OF_NODE: &str = KEY_COMMAND.0;
 const OF_ROOT: &str = "WAYBILL_ROOT_KEY_COMMAND";
 const SEALED: (&str, &str) = ("waybill.sealing", "key-on-pull");
 const WEBHOOK_SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n";
@@ -152,11 +152,11 @@ fn a_folder_that_cannot_be_listed_fails_the_list_of_keys_and_leaves_the_warning_
     acme.says(&format!("init acme {}", acme.flags(true)));
     fs::DirBuilder::new().mode(0o300).create(acme.path("node/keys/closed")).unwrap();
     let run = |words: &str| {
-        let mut command = Command::new("setpriv");
+        let mut command = acme.command_of("setpriv".as_ref(), "");
         // Root would list the folder in spite of its mode.
         command.args(rustix::process::geteuid().is_root().then_some("--bounding-set=-dac_override,-dac_read_search"));
-        command.arg(binary::waybill()).args(words.split(' ')).current_dir(acme.path(""));
-        command::run(command.env(OF_NODE, "echo 0123456789abcdef0123456789abcdef"), b"", LIMIT)
+        command.arg(binary::waybill()).args(words.split(' '));
+        command::run(command.envs([KEY_COMMAND]), b"", LIMIT)
     };
     let [listed, checked] = ["keys list node", "config check node/node.toml"].map(run);
     fs::remove_dir(acme.path("node/keys/closed")).unwrap();

@@ -113,9 +113,9 @@ fn a_prefix_stays_ours(acme: &Machine) {
     acme.says("partner accept sales");
     produce_texts(&acme.kafka(), "sales.west", &["sent"]);
     assert_eq!(read(&sales, "west", 2), ["theirs", "sent"]);
-    eventually("the alert about the prefix is over, and only our own sales.south hides theirs", LIMIT, || {
-        acme.says("status").contains("1 name-hidden").then_some(())
-    });
+    // The alert about the prefix ends, and only our own sales.south hides theirs.
+    acme.shows("1 name-hidden");
+    assert!(acme.says("status").contains("1 name-hidden"));
     delete_topic(&acme.kafka(), "sales.south").expect("our own topic");
     alerts::expect_end(&acme.http(), "name-hidden");
 }

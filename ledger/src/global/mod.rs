@@ -95,7 +95,8 @@ use waybill_storage::archive::Archive;
 use waybill_storage::fault::{Cause, Diagnose};
 use waybill_storage::table::TableError;
 use waybill_types::{
-    Block, Certificate, Codec, DecodeError, Epoch, Header, Height, Leaf, LedgerId, NetworkChange, NetworkId, Rules,
+    Block, Certificate, Codec, DecodeError, Epoch, Header, Height, Leaf, LedgerId, NetworkChange, NetworkId, Offset,
+    Rules,
 };
 
 /// Called with the directory after each block of the system ledger and each change of the home, and after each
@@ -300,6 +301,11 @@ impl GlobalLedger {
     pub fn head(&self, ledger: LedgerId) -> Option<Tip> {
         let row = self.row(ledger)?;
         (row.tip.height > 0).then(|| row.tip.clone())
+    }
+
+    /// The offset after the last batch in a ledger's whole blocks, all of which are certified. It is 0 if none are stored.
+    pub fn certified_end(&self, ledger: LedgerId) -> Offset {
+        self.head(ledger).map_or(0, |tip| tip.next_offset)
     }
 
     /// A ledger's latest known height, or 0 before its first block. For a parties-only ledger the blocks may be

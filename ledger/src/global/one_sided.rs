@@ -27,7 +27,7 @@ impl GlobalLedger {
 
     /// Whether the ledger's last batch is from `sender`, and `reader` has not signed for it.
     pub fn ends_unsigned(&self, ledger: LedgerId, sender: &OrgId, reader: &OrgId) -> Result<bool, StoreError> {
-        let last = self.head(ledger).map_or(0, |tip| tip.next_offset) - 1;
+        let last = self.certified_end(ledger) - 1;
         let is_senders = self.sent_at(ledger, last)?.is_some_and(|batch| batch.sender == *sender);
         Ok(is_senders && !self.has_received(ledger, reader, last..=last)?)
     }

@@ -156,7 +156,7 @@ impl Lines<'_> {
     /// Adds the lines of the batches that the global ledger has. Returns the offset at which its copy of the ledger
     /// ends.
     pub fn certified(&self, add: Add<'_>) -> Result<Offset, SourceError> {
-        let end = self.global.head(self.ledger).map_or(0, |tip| tip.next_offset);
+        let end = self.global.certified_end(self.ledger);
         let month = &self.query.month.times_ms;
         let offsets = match self.was_time_set_back()? {
             true => 0..end,

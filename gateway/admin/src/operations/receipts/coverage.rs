@@ -33,7 +33,7 @@ impl<'a> Acknowledged<'a> {
         offsets: &'a RangeInclusive<Offset>,
     ) -> Self {
         let acknowledged = |ledger| node.replica(ledger).map_or(0, |replica| replica.reader.log_end_offset());
-        let end = |ledger| acknowledged(ledger).max(certified_end(node, ledger));
+        let end = |ledger| acknowledged(ledger).max(node.global().certified_end(ledger));
         Acknowledged { node, offsets, ends: ledgers.into_iter().map(|ledger| (ledger, end(ledger))).collect() }
     }
 
@@ -50,12 +50,9 @@ impl<'a> Acknowledged<'a> {
     }
 
     fn is_uncertified(&self, ledger: LedgerId, end: Offset) -> bool {
-        certified_end(self.node, ledger).max(*self.offsets.start()) < end.min(self.offsets.end().saturating_add(1))
+        self.node.global().certified_end(ledger).max(*self.offsets.start())
+            < end.min(self.offsets.end().saturating_add(1))
     }
-}
-
-fn certified_end(node: &Node, ledger: LedgerId) -> Offset {
-    node.global().head(ledger).map_or(0, |tip| tip.next_offset)
 }
 
 /// Waits until the acknowledged batches among these offsets can be exported, and warns of the offsets that cannot.
@@ -84,7 +81,7 @@ pub(super) async fn await_offsets(
                 .push(format!("the ledger of partition {index} is cut, so the receipt may lack offsets before {cut}"));
         }
         if acknowledged.is_uncertified(ledger, end) {
-            let first = certified_end(node, ledger);
+            let first = node.global().certified_end(ledger);
             warnings.push(format!(
                 "the receipt lacks partition {index} from offset {first} on, which is not certified yet"
             ));

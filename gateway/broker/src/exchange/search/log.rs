@@ -84,7 +84,7 @@ impl<'a> Log<'a> {
     pub fn end(&self) -> Offset {
         let node = &self.exchange.ledgers.consensus;
         let executed = node.replica(self.ledger).map_or(0, |replica| replica.reader.log_end_offset());
-        executed.max(node.global().head(self.ledger).map_or(0, |tip| tip.next_offset))
+        executed.max(node.global().certified_end(self.ledger))
     }
 
     /// Waits up to `patience` until this node has, as far as it knows, all batches that concern us. Returns whether it
