@@ -1,6 +1,7 @@
 //! This module exports receipts with content, for the command line's requests and for the web page.
 
 use crate::missing_evidence::MissingEvidence;
+use crate::record_roots::{await_roots, with_reason};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -171,14 +172,15 @@ pub(crate) async fn charge_read(broker: &Broker, session: &Session, topic: Topic
     sleep(broker.quotas.charge(&session.context, QuotaKey::ConsumerByteRate, bytes)).await;
 }
 
-/// Exports the receipt of the batch that contains an offset, with all its records, if the organisation has sent or
-/// signed for that batch. Nothing is pulled from partners.
-pub async fn export_own_batch(
+/// Exports the receipt of the record at an offset, alone or with its whole batch, if the organisation has sent or signed
+/// for that batch. Nothing is pulled from partners.
+pub async fn export_own_record(
     broker: &Broker,
     session: &Session,
     topic: &str,
     partition: u32,
     offset: Offset,
+    extent: Extent,
 ) -> Result<Vec<u8>, FileError> {
     let found = session.evidence_topic(topic, AclOperation::Read).map_err(unread)?;
     let global = broker.ledgers.consensus.global().clone();
@@ -195,22 +197,26 @@ pub async fn export_own_batch(
         )));
     };
     let change = Change::export("topic", "receipt", &found.name).with("partition", partition).with("first", offset);
-    session.begin(change.with("last", offset).with("whole_batches", true)).end_with(None);
+    session.begin(change.with("last", offset).with("whole_batches", extent == Extent::WholeBatches)).end_with(None);
     charge_read(broker, session, ledger.topic, bytes).await;
 
     let selection = Selection {
         topic: found.name.clone(),
         partition: Some(partition),
-        offsets: batch.offsets(),
+        offsets: offset..=offset,
         receiver: None,
         only: None,
     };
+    let node = &broker.ledgers.consensus;
+    if extent == Extent::Exact {
+        await_roots(node, ledger.topic, &selection).await;
+    }
     let exporting = move || {
         let openings = one_batch(batch.base_offset, openings);
-        export_content_in_memory(&global, ledger.topic, &selection, Extent::Exact, read_for_receipt, &openings)
+        export_content_in_memory(&global, ledger.topic, &selection, extent, read_for_receipt, &openings)
             .map(|(receipt, _)| receipt)
     };
-    blocking(exporting).await.map_err(unexported)
+    blocking(exporting).await.map_err(|error| unexported(with_reason(node, ledger.topic, error)))
 }
 
 /// Keys the result of reading one batch by the batch's first offset. The map is empty if the batch cannot be shown.

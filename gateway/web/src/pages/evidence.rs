@@ -12,12 +12,16 @@ use crate::request::{Fields, link};
 use crate::viewer::Viewer;
 use axum::response::Response;
 use maud::{Markup, html};
-use waybill_admin::content::export_own_batch;
+use waybill_admin::content::export_own_record;
 use waybill_broker::access::EvidenceTopic;
 use waybill_broker::broker::Broker;
-use waybill_types::Offset;
+use waybill_receipts::receipt::Extent;
+use waybill_types::plural::count;
+use waybill_types::{LedgerId, Offset, TopicId};
 
 pub(crate) const CONTENT: &str = "/ui/receipt/content";
+/// The query parameter that leaves out the other records of a batch.
+const ALONE: (&str, &str) = ("alone", "yes");
 const TOPICS_SHOWN: usize = 200;
 
 /// Lists the topics that are deleted or no longer shared. This scans every topic that ever existed, so the list appears
@@ -58,17 +62,41 @@ pub(super) fn with_content(visit: &Visit) -> Markup {
                 button name=(AS_CERTIFICATE.0) value=(AS_CERTIFICATE.1) { "Download its certificate" }
             }
         },
-        Some(_) => html! {
-            p {
-                a href={ (CONTENT) "?" (visit.uri.query().unwrap_or_default()) } download { "Download it with all records of its batch" }
-                " or " a href=(visit.query.link_with(CONTENT, &[AS_CERTIFICATE])) download { "as a certificate with them" }
-                ", if we have sent or signed for that. Anybody who has the file can read them, and erasure does not affect it."
-            }
-        },
+        Some(found) => record_links(visit, found.topic.id),
     }
 }
 
-/// The receipt of one batch with its records, as a download.
+/// Renders the links to the record that the query names: alone, and with the other records of its batch.
+fn record_links(visit: &Visit, topic: TopicId) -> Markup {
+    let link = |parameters: &[(&str, &str)]| visit.query.link_with(CONTENT, parameters);
+    let warning = "Anybody who has the file can read what it shows, and erasure does not affect it.";
+    let batch = visit.query.number("partition").ok().zip(visit.query.number("offset").ok()).map(|(partition, offset)| {
+        visit.ledgers().consensus.global().sent_at(LedgerId::new(topic, partition), offset)
+    });
+    let others = match batch.transpose() {
+        Ok(batch) => batch.flatten().map(|batch| batch.send.record_count - 1),
+        Err(error) => return html! { p.bad { "The ledger cannot be read: " (text(error)) "." } },
+    };
+    // The page has already said why an offset without a batch has no receipt.
+    let Some(others) = others else { return Markup::default() };
+    html! {
+        p {
+            a href=(link(&[ALONE])) download { "Download it with this record" } " or "
+            a href=(link(&[ALONE, AS_CERTIFICATE])) download { "as a certificate with this record" }
+            ", if we have sent or signed for that. " (warning)
+        }
+        @if others > 0 {
+            p.quiet {
+                "If a party has not signed for single records, the record can only be proved with its whole batch. That discloses up to "
+                (count(others, "other record")) ": "
+                a href=(link(&[])) download { "Download it with all records of its batch" } " or "
+                a href=(link(&[AS_CERTIFICATE])) download { "as a certificate with them" } "."
+            }
+        }
+    }
+}
+
+/// The receipt of one record, alone or with its batch, as a download.
 pub(crate) async fn download(broker: &Broker, viewer: &Viewer, query: &Fields) -> Result<Response, String> {
     let topic = query.text("topic").trim();
     let named = viewer.evidence_topic(topic)?;
@@ -76,7 +104,8 @@ pub(crate) async fn download(broker: &Broker, viewer: &Viewer, query: &Fields) -
         viewer.may_read_evidence(&named).inspect_err(|reason| viewer.note_refusal("topic", &named.name, reason))?;
     let partition: u32 = query.number("partition")?;
     let offset: Offset = query.number("offset")?;
-    let bytes = export_own_batch(broker, session, topic, partition, offset).await.map_err(files::unavailable)?;
+    let extent = if query.text(ALONE.0) == ALONE.1 { Extent::Exact } else { Extent::WholeBatches };
+    let bytes = export_own_record(broker, session, topic, partition, offset, extent).await.map_err(files::unavailable)?;
     // This is safe in a header, since a topic's name has only letters, digits and `._-`.
     let stem = format!("{}-{partition}-{offset}", named.name);
     let mark = Mark { partition: Some(partition), first: offset, last: offset };
