@@ -11,22 +11,12 @@ import { blocksOfFile, readContext, readFrames, readHead } from "../../gateway/w
 import { Keyring } from "../../gateway/web/src/certificate/assets/roots.js";
 import { hashFile } from "../../gateway/web/src/certificate/assets/sha256.js";
 import { Invalid, Unchecked, bigEndian, hex, joined, tagged, utf8 } from "../../gateway/web/src/certificate/assets/wire.js";
+import { seeded } from "./seeded.mjs";
 
 const genuine = await blocksOfFile(new Blob([readFileSync(process.env.CERTIFICATE ?? "")]));
 
 /** @param {Uint8Array} bytes */
 const sha256 = (bytes) => createHash("sha256").update(bytes).digest("hex");
-
-/**
- * The same numbers below a limit in every run.
- * @param {number} state
- */
-function seeded(state) {
-  return (/** @type {number} */ limit) => {
-    state = (state * 48271) % 0x7fff_ffff;
-    return state % limit;
-  };
-}
 
 /** @param {unknown} error */
 function expectOwn(error) {

@@ -13,11 +13,14 @@ use std::sync::LazyLock;
 pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 const STYLE: &str = include_str!("assets/sheet.css");
 /// The script's modules. Each one comes after the modules that it imports.
-const MODULES: [&str; 10] = [
+const MODULES: &[&str] = &[
     include_str!("assets/wire.js"),
     include_str!("assets/entries.js"),
     include_str!("assets/receipt.js"),
     include_str!("assets/roots.js"),
+    include_str!("assets/output.js"),
+    include_str!("assets/entropy.js"),
+    include_str!("assets/zstd.js"),
     include_str!("assets/codecs.js"),
     include_str!("assets/content.js"),
     include_str!("assets/check.js"),

@@ -1,13 +1,10 @@
 // Kafka's codecs, within a limit. Their own checksums are skipped, since the commitment covers every byte.
 
+import { Output, littleEndian } from "./output.js";
 import { Reader, Unchecked, demand, hex } from "./wire.js";
+import { unpackZstd } from "./zstd.js";
 
 /** @import { Bytes } from "./wire.js" */
-
-/** For all batches of a certificate together. */
-export const PLAIN_BYTES_MAX = 32 << 20;
-
-export class TooLarge extends Unchecked {}
 
 /**
  * @param {number} codec As in a batch's attributes.
@@ -17,69 +14,26 @@ export class TooLarge extends Unchecked {}
 export async function unpack(codec, packed, bytesMax) {
   const plain = new Output(bytesMax);
   if (codec === 0 || packed.length === 0) plain.append(packed);
-  else if (codec === 1) await unpackNatively("gzip", packed, plain);
+  else if (codec === 1) await unpackGzip(packed, plain);
   else if (codec === 2) unpackSnappy(packed, plain);
   else if (codec === 3) unpackLz4(new Reader(packed), plain);
-  else if (codec === 4) await unpackNatively("zstd", packed, plain);
+  else if (codec === 4) unpackZstd(packed, plain);
   else throw new Unchecked(`it is compressed with the unknown codec ${codec}`);
   return plain.bytes.subarray(0, plain.length);
 }
 
-/** A buffer that grows up to a limit. */
-class Output {
-  bytes = new Uint8Array(0);
-  length = 0;
-
-  /** @param {number} bytesMax */
-  constructor(bytesMax) {
-    this.bytesMax = bytesMax;
-  }
-
-  /** @param {number} count */
-  #reserve(count) {
-    const needed = this.length + count;
-    if (needed > this.bytesMax) throw new TooLarge(`this page decompresses no more than ${PLAIN_BYTES_MAX >> 20} MiB`);
-    if (needed <= this.bytes.length) return;
-    const larger = new Uint8Array(Math.min(2 * needed, this.bytesMax));
-    larger.set(this.bytes);
-    this.bytes = larger;
-  }
-
-  /** @param {Uint8Array} bytes */
-  append(bytes) {
-    this.#reserve(bytes.length);
-    this.bytes.set(bytes, this.length);
-    this.length += bytes.length;
-  }
-
-  /**
-   * Appends earlier output. The copy may overlap itself.
-   * @param {number} floor The first byte that it may refer to.
-   * @param {number} distance
-   * @param {number} count
-   */
-  repeat(floor, distance, count) {
-    demand(distance > 0 && distance <= this.length - floor, "it refers to bytes before its start");
-    this.#reserve(count);
-    for (const end = this.length + count; this.length < end; this.length++) {
-      this.bytes[this.length] = this.bytes[this.length - distance];
-    }
-  }
-}
-
 /**
- * @param {string} name
  * @param {Bytes} packed
  * @param {Output} plain
  */
-async function unpackNatively(name, packed, plain) {
+async function unpackGzip(packed, plain) {
   // A browser decompresses each piece whole, so small ones keep it near the limit.
   const pieceBytes = 1024;
   let decompression;
   try {
-    decompression = new DecompressionStream(/** @type {CompressionFormat} */ (name));
+    decompression = new DecompressionStream("gzip");
   } catch {
-    throw new Unchecked(`it is compressed with ${name}, and this browser lacks that codec`);
+    throw new Unchecked("it is compressed with gzip, and this browser lacks that codec");
   }
   const data = new Reader(packed);
   const pieces = new ReadableStream({
@@ -88,19 +42,11 @@ async function unpackNatively(name, packed, plain) {
   const reader = pieces.pipeThrough(decompression).getReader();
   for (;;) {
     const { done, value } = await reader.read().catch(() => {
-      throw new Unchecked(`this browser cannot read its ${name}`);
+      throw new Unchecked("this browser cannot read its gzip");
     });
     if (done) return;
     plain.append(value);
   }
-}
-
-/**
- * @param {Reader} data
- * @param {number} size In bytes.
- */
-function littleEndian(data, size) {
-  return data.take(size).reduceRight((number, byte) => number * 256 + byte, 0);
 }
 
 /**

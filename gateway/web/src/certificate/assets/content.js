@@ -1,6 +1,7 @@
 // A batch's commitment, its records, and the manifest of a file.
 
-import { PLAIN_BYTES_MAX, TooLarge, unpack } from "./codecs.js";
+import { unpack } from "./codecs.js";
+import { PLAIN_BYTES_MAX, TooLarge } from "./output.js";
 import { Invalid, Reader, Unchecked, bigEndian, decodeText, demand, joined, tagged } from "./wire.js";
 
 /** @import { Opening } from "./receipt.js" */
