@@ -23,6 +23,7 @@ pub fn targets() -> Vec<waybill_types::fuzzing::Target> {
         &waybill_pbft::fuzzing::TARGETS[..],
         &waybill_consensus::fuzzing::TARGETS[..],
         &waybill_ledger::fuzzing::TARGETS[..],
+        &waybill_reading::fuzzing::TARGETS[..],
         &waybill_receipts::fuzzing::TARGETS[..],
         &waybill_identity::fuzzing::TARGETS[..],
         &waybill_connector::fuzzing::TARGETS[..],

@@ -1,0 +1,3 @@
+#![no_main]
+
+waybill_fuzz::fuzz!(waybill_reading::fuzzing::TARGETS);
