@@ -91,11 +91,15 @@ class Story:
 
     def time_ms(self, level: str, org: str) -> int:
         """By when an event had happened."""
-        recorded_ms = self.events[level, org].time_ms
-        if level == "retrieved" and ("received", org) in self.events and ("disputed", org) not in self.events:
-            return min(recorded_ms, self.events["received", org].time_ms)
-        earlier = {"received": ["retrieved"], "committed": ["retrieved", "received"]}.get(level, [])
-        return max([recorded_ms, *(self.time_ms(step, org) for step in earlier if (step, org) in self.events)])
+        signed_later = [] if ("disputed", org) in self.events else ["received", "checked", "rechecked"]
+        proved_by = {"retrieved": ["failed-check", *signed_later], "received": ["checked", "rechecked"]}.get(level, [])
+        preceded_by = ["retrieved"] if level == "received" else []
+        if level in ("checked", "rechecked", "committed", "disputed"):
+            preceded_by = ["retrieved", "received"]
+        if level in ("destroyed", "kept") and ("rewritten", self.sender) not in self.events:
+            preceded_by = ["retrieved", "received", "checked"]
+        lowered_ms = min(self.events[step, org].time_ms for step in [level, *proved_by] if (step, org) in self.events)
+        return max([lowered_ms, *(self.time_ms(step, org) for step in preceded_by if (step, org) in self.events)])
 
     def is_rewritten_to(self, commitment: bytes) -> bool:
         said = self.events[label].transaction if (label := ("rewritten", self.sender)) in self.events else None

@@ -116,10 +116,15 @@ def utc(time_ms: int) -> str:
     return f"{time.year + 400 * cycles:04}-{time:%m-%dT%H:%M:%S}.{rest_ms % 1000:03}Z"
 
 
+def place_in_time(event: Json) -> tuple[bool, int, bool]:
+    """The sending comes first. Among equal times, the steps of a delivery come before what followed it."""
+    return event["level"] != "sent", event["time_ms"], event["level"] not in ("retrieved", "received", "checked", "failed-check")
+
+
 def print_text(proved: Iterator[Json]) -> None:
     for story in proved:
         print("Topic {topic}, partition {partition}, offsets {first_offset} to {last_offset}".format_map(story))
-        for event in story["events"]:
+        for event in sorted(story["events"], key=place_in_time):
             print("  {level:16} {time}  {organisation}, signed by {signed_by}".format(time=utc(event["time_ms"]), **event))
         print_content(story)
         print_parties(story)

@@ -7,7 +7,7 @@ use super::signed::visible;
 use maud::{Markup, html};
 use std::collections::BTreeSet;
 use waybill_ledger::evidence::Level;
-use waybill_receipts::receipt::{Event, Story, offsets};
+use waybill_receipts::receipt::{Event, Story, in_order, offsets};
 use waybill_types::OrgId;
 use waybill_types::calendar::utc;
 
@@ -50,8 +50,7 @@ fn timeline(story: &Story) -> Vec<(u64, String)> {
     let countersigned = story.countersignatures.iter();
     let countersigned =
         countersigned.map(|it| (it.time_ms(), format!("{} had witnessed this, by its own clock.", it.org)));
-    let mut all: Vec<_> = story.events.iter().map(|event| (event.time_ms, sentence(event))).collect();
-    all.sort_by_key(|(time_ms, _)| *time_ms);
+    let mut all: Vec<_> = in_order(&story.events).into_iter().map(|event| (event.time_ms, sentence(event))).collect();
     all.extend(countersigned);
     all
 }

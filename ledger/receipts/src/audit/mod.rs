@@ -18,7 +18,7 @@ pub use partner_holds::HoldStory;
 pub use permissions::{Permission, PermissionQuery, permissions, write_permissions_table};
 pub use render::{IS_CUT, write_json, write_table};
 
-use crate::receipt::{reconcile, refusal};
+use crate::receipt::{Recorded, refusal};
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -199,15 +199,26 @@ pub struct Delivery {
 impl Delivery {
     /// Adjusts the times in the same way as receipts do. Events that cover only part of the batch may concern different
     /// records, so they keep their recorded times.
-    fn reconcile_times(&mut self) {
-        let steps = [&mut self.retrieved, &mut self.received, &mut self.committed];
-        let steps = steps.map(|step| step.as_mut().filter(|event| event.complete));
-        let recorded = steps.each_ref().map(|step| step.as_ref().map(|event| event.time_ms));
-        for (step, time_ms) in steps.into_iter().zip(reconcile(recorded, self.disputed.is_some())) {
-            if let Some((event, time_ms)) = step.zip(time_ms) {
-                event.time_ms = time_ms;
-                event.time = utc(time_ms);
-            }
+    fn reconcile_times(&mut self, is_rewritten: bool) {
+        let is_disputed = self.disputed.is_some();
+        let steps = [
+            (Level::Retrieved, &mut self.retrieved),
+            (Level::Received, &mut self.received),
+            (Level::Checked, &mut self.checked),
+            (Level::FailedCheck, &mut self.failed_check),
+            (Level::Committed, &mut self.committed),
+            (Level::Disputed, &mut self.disputed),
+            (Level::Destroyed, &mut self.destroyed),
+            (Level::Kept, &mut self.kept),
+        ];
+        let whole =
+            steps.into_iter().filter_map(|(level, step)| Some((level, step.as_mut().filter(|it| it.complete)?)));
+        let whole = Vec::from_iter(whole);
+        let times_ms = BTreeMap::from_iter(whole.iter().map(|(level, event)| (*level, event.time_ms)));
+        let recorded = Recorded { time_ms: |level| times_ms.get(&level).copied(), is_disputed, is_rewritten };
+        for (level, event) in whole {
+            event.time_ms = recorded.reconciled(level).unwrap_or(event.time_ms);
+            event.time = utc(event.time_ms);
         }
     }
 }
@@ -333,7 +344,7 @@ impl<'a> Rows<'a> {
             let mut event = |level| -> Result<Option<Event>, AuditError> {
                 Ok(summary(batch, level, &walk.covered(batch, level, org, REPORTS_PER_BATCH_MAX)?))
             };
-            let mut delivery = Delivery {
+            let delivery = Delivery {
                 retrieved: event(Level::Retrieved)?,
                 received: event(Level::Received)?,
                 committed: event(Level::Committed)?,
@@ -354,12 +365,13 @@ impl<'a> Rows<'a> {
                     Event { time_ms, time: utc(time_ms), records: 1, complete: true, reason }
                 }),
             };
-            if reconciles_times {
-                delivery.reconcile_times();
-            }
             if delivery != Delivery::default() {
                 organisations.insert(org.to_string(), delivery);
             }
+        }
+        if reconciles_times {
+            let is_rewritten = organisations.values().any(|delivery| delivery.rewritten.is_some());
+            organisations.values_mut().for_each(|delivery| delivery.reconcile_times(is_rewritten));
         }
         let (first_offset, last_offset) = batch.offsets().into_inner();
         let known = self.global.topic_by_id(ledger.topic);

@@ -89,6 +89,7 @@ fn told(delivery: &Delivery) -> impl Iterator<Item = (&'static str, &Event)> {
     let events = [
         ("retrieved by", &delivery.retrieved),
         ("received by", &delivery.received),
+        ("checked whole by", &delivery.checked),
         ("committed by", &delivery.committed),
         ("refused to", &delivery.refused),
         ("erased by", &delivery.erased),
@@ -101,7 +102,6 @@ fn told(delivery: &Delivery) -> impl Iterator<Item = (&'static str, &Event)> {
         ("failed the contract's check, and refused by", &delivery.failed_check),
         ("released by", &delivery.released),
         ("rejected, as reported by", &delivery.rejected),
-        ("checked whole by", &delivery.checked),
         ("dropped by", &delivery.dropped),
     ];
     events.into_iter().filter_map(|(verb, event)| Some((verb, event.as_ref()?)))

@@ -1,6 +1,6 @@
 //! This module renders a [`Story`] as sentences, for readers who know nothing about ledgers.
 
-use super::{Event, Story, refusal};
+use super::{Event, Story, in_order, refusal};
 use waybill_ledger::evidence::Level;
 use waybill_types::calendar::utc;
 use waybill_types::conditions::Ruling;
@@ -11,8 +11,7 @@ use waybill_types::{LedgerEntry, Offset};
 impl Story {
     /// Describes what happened, in time order, and who vouches for each part.
     pub fn explain(&self) -> String {
-        let mut events: Vec<_> = self.events.iter().collect();
-        events.sort_by_key(|event| event.time_ms);
+        let events = in_order(&self.events);
         let mut lines = vec![format!("{}, which belongs to {}:", self.title(), self.owner)];
         lines.extend(
             events.iter().map(|event| format!("- By {}, {}", utc(event.time_ms), sentences(event).join("\n  "))),

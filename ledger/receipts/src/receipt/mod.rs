@@ -62,12 +62,13 @@ pub use step::Step;
 pub use story::{Event, Handover, Story};
 pub use summary::Summary;
 pub use text::{ParseError, remedy_if_converted};
+pub use times::in_order;
 pub use verify::{VerifyError, verify};
 
 #[cfg(feature = "fuzzing")]
 pub(crate) use bundle::with_checksums;
 pub use story::refusal;
-pub(crate) use times::reconcile;
+pub(crate) use times::Recorded;
 
 use waybill_ledger::evidence::{Inclusion, Level, Proof};
 use waybill_ledger::witness::Countersignature;

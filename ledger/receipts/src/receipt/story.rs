@@ -1,6 +1,6 @@
 //! This module defines [`Story`], the facts that a verified receipt proves, and renders it as text.
 
-use super::{Content, Orderers, Party, SignedFor};
+use super::{Content, Orderers, Party, SignedFor, in_order};
 use core::fmt;
 use core::ops::RangeInclusive;
 use std::collections::BTreeSet;
@@ -169,7 +169,7 @@ impl fmt::Display for Story {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.title())?;
         writeln!(f, "in network {} ({})\n", self.network, self.network_id.0)?;
-        for event in &self.events {
+        for event in in_order(&self.events) {
             writeln!(f, "{:9}  {}  {event}", event.level, utc(event.time_ms))?;
         }
         writeln!(f)?;
