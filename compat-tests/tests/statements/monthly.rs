@@ -6,8 +6,8 @@ use std::{fs, thread};
 use serde_json::Value;
 use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{create_topic, delete_topic, produce, text, topics};
-use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::{http, turn};
 
 use super::{files, has_signed, send, verified};
 
@@ -33,7 +33,7 @@ fn a_statement_has_both_directions_names_what_is_missing_and_outlasts_the_partne
     fs::write(globex.path("invoice.pdf"), "12345").unwrap();
     globex.says("access grant acme invoices");
     acme.says("partner accept globex");
-    globex.says("file send invoices invoice.pdf --wait");
+    globex.says("file send invoices invoice.pdf --name =Müller-4711.pdf --wait");
     create_topic(&globex.kafka(), "notes", 1, &[]).unwrap();
     send(&globex.kafka(), "notes", &[("a", "signed")]);
     has_signed(&globex.http(), "notes", 0, "received acme");
@@ -64,6 +64,14 @@ fn a_statement_has_both_directions_names_what_is_missing_and_outlasts_the_partne
         "sent globex.notes 1 1 batch not signed for",
     ];
     assert_eq!(first, expected);
+    let table = fs::read_to_string(globex.path(&format!("statement-acme-{month}/statement.csv"))).unwrap();
+    let named = ".receipt,'=Müller-4711.pdf,5994471abb01112afcc18159f6cc74b4f511b99806da59b3caf5a9c173cacfc5\r\n";
+    assert!(table.contains(",receipt,file_name,file_sha256\r\n") && table.contains(named), "{table}");
+    assert!(!said.contains("no name for"), "{said}");
+    let (_, without_login) = http::get(&globex.http(), &format!("/v1/statement?partner=acme&month={month}")).unwrap();
+    assert!(
+        without_login.contains("no name for 1 sent file: names need a login") && !without_login.contains("4711.pdf")
+    );
 
     globex.refuses(&statement, "exists: remove it");
     globex.refuses("statement --partner acme --month 2027-13", "as in 2027-01");

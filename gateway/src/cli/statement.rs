@@ -1,6 +1,6 @@
 //! `waybill statement` writes a folder that shows what this organisation and a partner sent each other in one month.
 
-use super::client::{Preferred, download};
+use super::client::{Preferred, Target, download};
 use super::error::AskError;
 use super::output::remark;
 use super::{CliError, NodeArguments, Output, runtime};
@@ -11,8 +11,9 @@ use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use tempfile::TempDir;
 use waybill_admin::operations::statements::ExportStatement;
-use waybill_receipts::statement::{GENESIS_FILE, Month, SUMMARY_FILE};
+use waybill_receipts::statement::{GENESIS_FILE, Month, NO_NAME, SUMMARY_FILE};
 use waybill_types::OrgId;
 
 #[derive(Debug, clap::Args)]
@@ -38,34 +39,26 @@ pub(super) fn run(Arguments { partner, month, output, node }: Arguments, out: &O
     }
     let address = node.address(Preferred::Trader)?;
     let unwritable = |error| CliError::Unwritable(output.clone(), error);
-    let beside = output.parent().unwrap_or(Path::new(""));
-    let unfinished = tempfile::Builder::new().prefix(".waybill-").tempdir_in(beside).map_err(unwritable)?;
-
-    let mut buffer = BytesMut::new();
     let request = ExportStatement { partner: partner.clone(), month: month.clone() };
-    let asked = runtime()?.block_on(download(&address, &request, |bytes| {
-        buffer.extend_from_slice(bytes);
-        while let Some((name, rest)) = split_part(&buffer)
-            && let Some((piece, rest)) = split_part(rest)
-        {
-            append(unfinished.path(), name, piece).map_err(unwritable)?;
-            let taken = buffer.len() - rest.len();
-            buffer.advance(taken);
-        }
-        Ok(())
-    }));
-    match asked {
-        Err(error) if error.has_status(StatusCode::NOT_FOUND) => {
-            Err(AskError::UnknownRoute(address.to_string()).into())
-        }
-        asked => asked,
-    }?;
+    // The HTTP port shows no names of files, so a login comes first. A statement must not depend on one, though: the
+    // node may have no listener that we can reach, or our user may lack the permission.
+    let runtime = runtime()?;
+    let as_user = async || fetch(&Target::User(node.connect().await?), &request, &output).await;
+    let (unfinished, login_failure) = match (!node.login.is_given()).then(|| runtime.block_on(as_user())) {
+        Some(Ok(unfinished)) => (unfinished, None),
+        failed => (runtime.block_on(fetch(&address, &request, &output))?, failed.and_then(Result::err)),
+    };
     let summary = match fs::read_to_string(unfinished.path().join(SUMMARY_FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(AskError::EndedEarly(address.to_string()).into());
         }
         read => read.map_err(unwritable)?,
     };
+    if let Some(failure) = login_failure.filter(|_| summary.contains(NO_NAME)) {
+        remark(&format!(
+            "The files have no names, because the statement could not be asked for with a login: {failure}"
+        ));
+    }
     fs::rename(unfinished.path(), &output).map_err(unwritable)?;
     let _ = unfinished.keep();
     let names = fs::read_dir(&output).and_then(|entries| {
@@ -80,6 +73,29 @@ pub(super) fn run(Arguments { partner, month, output, node }: Arguments, out: &O
     let dir = super::output::path(&output);
     out.fields(json!({ "partner": partner.as_str(), "month": month.to_string(), "dir": dir, "files": files }));
     out.say(format_args!("{summary}\nThe statement, its table and its receipts are in {}", output.display()))
+}
+
+/// Downloads a statement into a temporary folder beside `output`.
+async fn fetch(node: &Target, request: &ExportStatement, output: &Path) -> Result<TempDir, CliError> {
+    let unwritable = |error| CliError::Unwritable(output.to_owned(), error);
+    let beside = output.parent().unwrap_or(Path::new(""));
+    let unfinished = tempfile::Builder::new().prefix(".waybill-").tempdir_in(beside).map_err(unwritable)?;
+    let mut buffer = BytesMut::new();
+    let asked = download(node, request, |bytes| {
+        buffer.extend_from_slice(bytes);
+        while let Some((name, rest)) = split_part(&buffer)
+            && let Some((piece, rest)) = split_part(rest)
+        {
+            append(unfinished.path(), name, piece).map_err(unwritable)?;
+            let taken = buffer.len() - rest.len();
+            buffer.advance(taken);
+        }
+        Ok(())
+    });
+    match asked.await {
+        Err(error) if error.has_status(StatusCode::NOT_FOUND) => Err(AskError::UnknownRoute(node.to_string()).into()),
+        asked => asked.map(|()| unfinished),
+    }
 }
 
 /// Splits off one length-prefixed part, and returns it with the remaining bytes.

@@ -3,24 +3,37 @@
 //! A statement has several files, so the response is a series of pieces. Each piece is a file's name and that file's
 //! next bytes, both prefixed with their length as a `u32`.
 
+use crate::content::{TIMEOUT, unread, unread_in};
 use crate::dispatch::query::pairs;
 use crate::dispatch::{Call, Encoded, Request};
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{TryStreamExt, stream};
+use std::collections::BTreeMap;
 use tokio::sync::{Semaphore, mpsc};
+use tokio::time::Instant;
+use waybill_broker::access::Session;
+use waybill_broker::broker::Broker;
+use waybill_broker::exchange::disclose::own_openings;
 use waybill_ledger::evidence::SourceError;
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::global::GlobalLedger;
+use waybill_ledger::manifest::Manifest;
+use waybill_ledger::organisation::AclOperation;
+use waybill_ledger::state_machine::Topic;
 use waybill_node::ledgers::Ledgers;
+use waybill_protocol::batch::read_for_page;
 use waybill_receipts::statement;
 use waybill_receipts::statement::{GENESIS_FILE, Local, Month, Query};
 use waybill_tasks::{block_on, spawn_blocking};
-use waybill_types::OrgId;
+use waybill_types::content::Record;
+use waybill_types::{LedgerId, Offset, OrgId};
 
 /// Limits concurrent statements, since each one occupies a thread and holds a receipt in memory.
 static RUNNING: Semaphore = Semaphore::const_new(4);
+
+const MANIFESTS_AT_ONCE: usize = 256;
 
 /// Exports the statement of what we and one partner have exchanged in a month.
 #[derive(Clone, Debug)]
@@ -44,6 +57,8 @@ pub(super) async fn send(call: Call) -> Reply {
     let turn = RUNNING.try_acquire().map_err(busy)?;
     let node = call.ledgers().consensus.clone();
     let signed = call.broker.signed_genesis.clone();
+    let broker = call.broker.clone();
+    let session = call.session.clone();
     let (sender, mut pieces) = mpsc::channel(1);
     spawn_blocking("http-request", move || {
         let _turn = turn;
@@ -56,9 +71,10 @@ pub(super) async fn send(call: Call) -> Reply {
             replica: node.replica(ledger).map(|replica| replica.reader.clone()),
             is_behind: node.lacks_stranded_blocks(ledger),
         };
+        let manifests = |topic: &Topic, offsets: &[Offset]| block_on(own_manifests(&broker, &session, topic, offsets));
         let written = genesis_file(node.global(), &signed)
             .and_then(|genesis| send(GENESIS_FILE, genesis.into()))
-            .and_then(|()| statement::write(node.global(), &query, &local_of, &mut send));
+            .and_then(|()| statement::write(node.global(), &query, &local_of, &manifests, &mut send));
         if let Err(error) = written {
             let _ = block_on(sender.send(Err(error)));
         }
@@ -66,6 +82,40 @@ pub(super) async fn send(call: Call) -> Reply {
     let pieces = stream::poll_fn(move |context| pieces.poll_recv(context));
     let pieces = pieces.inspect_err(|error| tracing::warn!(%error, "aborted a statement"));
     typed("application/octet-stream", Body::from_stream(pieces))
+}
+
+/// Reads the manifests at these offsets from our own copies. A file's name is content, so the HTTP port shows none, and
+/// a user needs `Read`.
+async fn own_manifests(
+    broker: &Broker,
+    session: &Session,
+    topic: &Topic,
+    mut offsets: &[Offset],
+) -> Result<BTreeMap<Offset, Manifest>, String> {
+    // Ask first without counting a denial, since the user has asked for a statement, and not for this topic.
+    if session.is_operator() || !session.may_on_known(topic, AclOperation::Read) {
+        return Err("names need a login that may read the topic".into());
+    }
+    session.evidence_topic(&topic.id.to_string(), AclOperation::Read).map_err(|failure| unread(failure).to_string())?;
+    let ledger = LedgerId::new(topic.id, 0);
+    let mut manifests = BTreeMap::new();
+    while !offsets.is_empty() {
+        let page = &offsets[..offsets.len().min(MANIFESTS_AT_ONCE)];
+        let openings = Box::pin(own_openings(&broker.exchange, ledger, page, Instant::now() + TIMEOUT)).await;
+        let openings = openings.map_err(|refusal| unread_in(broker, ledger, refusal).to_string())?;
+        offsets = &offsets[openings.len()..];
+        // A manifest that its sender has made invalid has no name, and the summary counts it with the missing ones.
+        for (offset, opening) in page.iter().zip(openings) {
+            if let Some(opening) = opening
+                && let Ok([Record { key: Some(name), value: Some(json), .. }]) =
+                    read_for_page(&opening.batch).as_deref()
+                && let Ok(manifest) = Manifest::parse(name, json)
+            {
+                manifests.insert(*offset, manifest);
+            }
+        }
+    }
+    Ok(manifests)
 }
 
 /// Returns the genesis file that goes with the statement. It names no hidden member.

@@ -10,6 +10,7 @@ use std::ops::{Range, RangeInclusive};
 use waybill_ledger::epochs::takeover_in;
 use waybill_ledger::evidence::{LedgerSource, Level, SourceError};
 use waybill_ledger::global::{Covered, GlobalLedger, SentBatch, Walk};
+use waybill_ledger::manifest::Manifest;
 use waybill_ledger::partition::Reader;
 use waybill_ledger::state_machine::Topic;
 use waybill_types::access::PartnerOperation;
@@ -37,7 +38,7 @@ pub(super) struct Line {
 }
 
 impl Line {
-    pub const COLUMNS: [&str; 14] = [
+    pub const COLUMNS: [&str; 16] = [
         "direction",
         "topic",
         "partition",
@@ -52,6 +53,8 @@ impl Line {
         "remarks",
         "commitment",
         "receipt",
+        "file_name",
+        "file_sha256",
     ];
 
     fn new(direction: Direction, base_offset: Offset, sent_ms: u64, send: &SendEntry) -> Self {
@@ -80,7 +83,7 @@ impl Line {
         }
     }
 
-    pub fn row(&self, topic: &Topic, partition: u32, receipt: &str) -> String {
+    pub fn row(&self, topic: &Topic, partition: u32, receipt: &str, file: Option<&Manifest>) -> String {
         let cells: [String; Line::COLUMNS.len()] = [
             self.direction.to_string(),
             topic.full_name().to_string(),
@@ -96,6 +99,8 @@ impl Line {
             self.remarks.join(", "),
             self.commitment.to_string(),
             if self.is_certified { receipt } else { "" }.into(),
+            file.map(|file| file.name.clone()).unwrap_or_default(),
+            file.map(|file| file.sha256.to_string()).unwrap_or_default(),
         ];
         csv::row(&cells)
     }

@@ -1,7 +1,7 @@
 //! A statement lists what an organisation and one partner have sent each other in a month.
 //!
-//! It is built only from this node's ledgers, so it works without the partner, without a grant, and after the topic is
-//! deleted. It is meant to be handed to the partner, and so names no other organisation's batches or deliveries.
+//! It is built only from this node's ledgers and its own copies of files' manifests, so it works without the partner,
+//! without a grant, and after the topic is deleted. It is meant to be handed to the partner, and so names no other organisation's batches or deliveries.
 //!
 //! | module | holds |
 //! |---|---|
@@ -18,9 +18,11 @@ pub use month::Month;
 
 use crate::receipt::{ExportError, Selection, export_bundle};
 use lines::{Access, Line, Lines};
+use std::collections::BTreeMap;
 use summary::Summary;
 use waybill_ledger::evidence::SourceError;
 use waybill_ledger::global::GlobalLedger;
+use waybill_ledger::manifest::Manifest;
 use waybill_ledger::partition::Reader;
 use waybill_ledger::state_machine::Topic;
 use waybill_types::plural::count;
@@ -30,6 +32,8 @@ use waybill_types::{LedgerId, Offset, OrgId};
 pub const SUMMARY_FILE: &str = "statement.txt";
 /// The name of the genesis file against which the statement's receipts verify.
 pub const GENESIS_FILE: &str = "genesis.json";
+/// The words with which the summary begins a note on files whose names are missing.
+pub const NO_NAME: &str = "no name for";
 const TABLE_FILE: &str = "statement.csv";
 /// The maximum number of batches in one receipt, which is held in memory until it is complete.
 const BATCHES_PER_RECEIPT: usize = 10_000;
@@ -72,6 +76,10 @@ impl Direction {
 /// A sink for a statement's files. It takes a file's name, which is never a path, and that file's next bytes.
 pub type Files<'a> = &'a mut dyn FnMut(&str, Vec<u8>) -> Result<(), SourceError>;
 
+/// A source of files' names. It takes a topic and the ascending offsets of some manifests, and returns those that the
+/// organisation still has, or else the reason why it cannot show any.
+pub type Manifests<'a> = &'a dyn Fn(&Topic, &[Offset]) -> Result<BTreeMap<Offset, Manifest>, String>;
+
 /// What a node knows of a ledger besides its copy in the global ledger.
 pub struct Local {
     /// The node's replica of the ledger, if any. It may have batches that are not certified yet.
@@ -85,6 +93,7 @@ pub fn write(
     global: &GlobalLedger,
     query: &Query,
     local_of: &dyn Fn(LedgerId) -> Local,
+    manifests: Manifests<'_>,
     files: Files<'_>,
 ) -> Result<(), SourceError> {
     files(TABLE_FILE, csv::header(&Line::COLUMNS).into())?;
@@ -99,7 +108,7 @@ pub fn write(
     topics.retain(|known| !known.topic.is_at_home() && access.had_both(&known.topic));
     topics.sort_by_key(|known| (known.topic.owner.clone(), known.topic.name.clone(), known.topic.created_ms));
 
-    let mut writer = Writer { global, query, files, summary: Summary::new(query), receipts: 0 };
+    let mut writer = Writer { global, query, manifests, files, summary: Summary::new(query), receipts: 0 };
     for topic in topics.iter().map(|known| &known.topic) {
         for ledger in topic.ledgers() {
             let lines = Lines { global, query, access: &access, topic, ledger };
@@ -127,6 +136,7 @@ pub fn write(
 struct Writer<'a> {
     global: &'a GlobalLedger,
     query: &'a Query,
+    manifests: Manifests<'a>,
     files: Files<'a>,
     summary: Summary<'a>,
     receipts: usize,
@@ -136,12 +146,31 @@ impl Writer<'_> {
     /// Writes the receipt and the rows of these lines, which have one direction.
     fn flush(&mut self, topic: &Topic, ledger: LedgerId, lines: &mut Vec<Line>) -> Result<(), SourceError> {
         let receipt = self.receipt(topic, ledger, lines)?.unwrap_or_default();
+        let manifests = self.manifests_of(topic, ledger, lines);
         let mut rows = String::new();
         for line in lines.drain(..) {
-            rows += &line.row(topic, ledger.partition, &receipt);
+            rows += &line.row(topic, ledger.partition, &receipt, manifests.get(line.offsets.start()));
             self.summary.add(topic, ledger.partition, &line);
         }
         if rows.is_empty() { Ok(()) } else { (self.files)(TABLE_FILE, rows.into()) }
+    }
+
+    /// Returns the manifests of the files among these lines, and notes in the summary how many are missing, and why.
+    fn manifests_of(&mut self, topic: &Topic, ledger: LedgerId, lines: &[Line]) -> BTreeMap<Offset, Manifest> {
+        let offsets = Vec::from_iter(lines.iter().filter(|line| line.is_file).map(|line| *line.offsets.start()));
+        if offsets.is_empty() {
+            return BTreeMap::new();
+        }
+        let (manifests, reason) = match (self.manifests)(topic, &offsets) {
+            Ok(manifests) => (manifests, "erased, deleted or never pulled".to_owned()),
+            Err(reason) => (BTreeMap::new(), reason),
+        };
+        let nameless = offsets.iter().filter(|offset| !manifests.contains_key(offset)).count();
+        if nameless > 0 {
+            let files = count(nameless, &format!("{} file", lines[0].direction));
+            self.summary.note(topic, ledger.partition, &format!("{NO_NAME} {files}: {reason}"));
+        }
+        manifests
     }
 
     /// Writes the receipt for the certified lines, and returns its file's name. Returns `None` if no receipt can be
