@@ -53,7 +53,7 @@ use waybill_broker::broker::Broker;
 use waybill_ledger::findings::Check;
 use waybill_ledger::global::KnownTopic;
 use waybill_ledger::organisation::sinks::{Archived, Mark, SinkId};
-use waybill_ledger::state_machine::Topic;
+use waybill_ledger::state_machine::{Topic, described_by};
 use waybill_node::absences::Absences;
 use waybill_node::whereabouts::{self, Whereabouts};
 use waybill_node::{kept_files, siblings, unarchived};
@@ -252,9 +252,15 @@ impl Archive {
         self.broker.ledgers.consensus.global().topic_by_id(ledger.topic).filter(|known| !known.topic.is_at_home())
     }
 
+    /// Whether the archive's filter selects a topic. A schema topic goes with the topic that it describes, whose records
+    /// could not be read without it.
     fn takes(&self, topic: &Topic) -> bool {
         let topics = &self.settings.topics;
-        topics.is_empty() || topics.matches(&topic.name) || topics.matches(&topic.full_name().to_string())
+        let is_named = |topic: &Topic| topics.matches(&topic.name) || topics.matches(&topic.full_name().to_string());
+        // If the described topic cannot be looked up, a needless schema does less harm than a lost one.
+        let describes_named =
+            |id| self.broker.ledgers.consensus.global().topic_by_id(id).is_none_or(|known| is_named(&known.topic));
+        topics.is_empty() || is_named(topic) || described_by(&topic.name).is_some_and(describes_named)
     }
 }
 
