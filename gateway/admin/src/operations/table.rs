@@ -125,6 +125,8 @@ table! {
         raw(receipts::own_copy::send_copy);
     receipts::SignedGenesis => as_user("/v1/receipts/genesis", ByHandler(&[OnTopic(Describe)])),
         question(receipts::signed_genesis);
+    receipts::OfSchemas => as_user("/v1/receipts/schemas", ByHandler(&[OnTopic(Read)])),
+        question(receipts::schemas::answer);
     statements::ExportStatement => get("/v1/statement", Topics).awaiting_partner(Countersignature),
         raw(statements::send);
     audit::ListDeliveries => get("/v1/audit", Topics).and_at("/v1/audit/{topic}").awaiting(Evidence),

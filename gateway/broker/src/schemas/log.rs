@@ -5,7 +5,8 @@
 //!
 //! The index is kept only in memory, and is built at the first use after a start.
 
-use super::schema::{SUBJECT_BYTES_MAX, Schema};
+use super::catalogue::parse_record;
+use super::schema::Schema;
 use crate::exchange::publish::{Batch, acknowledge};
 use crate::exchange::{Exchange, deliver};
 use parking_lot::{Mutex, RwLock};
@@ -26,7 +27,7 @@ use waybill_types::sealing::SEAL_BYTES;
 use waybill_types::{Offset, OrgId, TopicId};
 
 /// How many schemas a topic can have, with their references. Readers ignore further batches.
-pub(super) const SCHEMAS_MAX: usize = 10_000;
+pub const SCHEMAS_MAX: usize = 10_000;
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const APPEND_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -265,19 +266,13 @@ fn behind() -> Failure {
 /// Parses a batch of a schema topic. Returns `None` for anything that an honest gateway would not write.
 fn parse(batch: &Canonical) -> Option<(Option<RecordPart>, Schema)> {
     let (key, json) = batch.as_single()?;
-    let part = match &key[..] {
-        b"key" => Some(RecordPart::Key),
-        b"value" => Some(RecordPart::Value),
-        b"reference" => None,
-        _ => return None,
-    };
-    let schema: Schema = serde_json::from_slice(&json).ok()?;
-    (schema.subject.len() <= SUBJECT_BYTES_MAX).then_some((part, schema))
+    parse_record(&key, &json)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::schemas::schema::SUBJECT_BYTES_MAX;
 
     #[test]
     fn the_stored_form_stays_readable_and_anything_else_is_skipped() {

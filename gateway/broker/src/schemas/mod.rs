@@ -24,16 +24,19 @@
 //! | `sharing` | checking a produced batch, and copying the schemas that it names |
 //! | `subjects` | which subjects a topic may disclose |
 //! | `log` | one schema topic at this node: its index, reading and appending |
+//! | `catalogue` | parsing a schema topic's records, and choosing the schemas that some records need |
 //! | `source` | the client of the company's registry |
 //! | `schema` | a schema, as it is stored |
 
+mod catalogue;
 mod log;
 mod schema;
 mod sharing;
 mod source;
 mod subjects;
 
-pub use log::Listed;
+pub use catalogue::{Catalogue, Named, parse_record};
+pub use log::{Listed, SCHEMAS_MAX};
 pub use schema::{REFERENCES_MAX, Reference, Schema};
 pub use source::{Credentials, Source, SourceSettings};
 

@@ -8,7 +8,7 @@
 use super::log::{Log, SCHEMAS_MAX};
 use super::schema::{REFERENCES_MAX, Schema};
 use super::source::{Source, unavailable};
-use super::{Schemas, subjects};
+use super::{Named, Schemas, subjects};
 use crate::access::Authorised;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,8 +28,6 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(200);
 /// How long we rely on the registry's answer that it has no subject for a topic's keys.
 const PLAIN_KEYS_FOR: Duration = Duration::from_secs(10);
-
-type Named = (RecordPart, SchemaId);
 
 impl Schemas {
     /// Checks a batch for a topic that the client may write. `None` if the topic does not ask for schemas.

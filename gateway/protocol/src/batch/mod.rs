@@ -49,7 +49,7 @@ pub use header::{Codec, HEADER_BYTES, Header};
 pub use recode::{recompressed, renumbered};
 pub use records::{DECOMPRESSED_BYTES_MAX, HELD_BYTES_MAX, RecordsError, offset_deltas};
 pub use rules::{Checked, FAULTS_NAMED_MAX, Fault, FaultKind, RecordRules};
-pub use schema_ids::{RecordPart, SchemaId, schema_ids};
+pub use schema_ids::{RecordPart, SchemaId, schema_ids, schemas_named_by};
 pub use search::{Found, first_at_or_after};
 pub use set_header::with_header;
 pub use shown::{TOO_LARGE_FOR_PAGE, read_each, read_for_page, read_for_receipt, read_some};

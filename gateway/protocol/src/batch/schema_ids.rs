@@ -13,6 +13,7 @@ use super::{Canonical, RecordsError};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use uuid::Uuid;
+use waybill_types::content::Record;
 
 /// The maximum number of headers in one record, since they are all held in memory.
 const HEADERS_MAX: usize = 1 << 16;
@@ -63,6 +64,17 @@ pub fn schema_ids(
         }
     }
     Ok(found.into_iter().flatten().collect())
+}
+
+/// Returns the schemas that one record names. A key that is a small number looks like schema 0, which no registry gives
+/// out, so that is left out.
+pub fn schemas_named_by(record: &Record) -> impl Iterator<Item = (RecordPart, SchemaId)> {
+    let parts =
+        [(RecordPart::Key, "__key_schema_id", &record.key), (RecordPart::Value, "__value_schema_id", &record.value)];
+    let all = parts.into_iter().flat_map(|(part, header, content)| {
+        named(header, &record.headers, content.as_deref()).map(move |id| (part, id))
+    });
+    all.filter(|(_, id)| *id != SchemaId::Number(0))
 }
 
 /// Returns the schemas that one key or value names. If the header is repeated, some clients use the first and some the

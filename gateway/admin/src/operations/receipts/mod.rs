@@ -9,10 +9,12 @@ mod coverage;
 pub(super) mod evidence;
 mod listed;
 pub(super) mod own_copy;
+pub(super) mod schemas;
 
 pub use evidence::{OfFork, OfOffset, OfRange};
 pub use listed::Listed;
 pub use own_copy::OwnCopy;
+pub use schemas::{CARRIED_BYTES_MAX, CARRIED_SCHEMAS_MAX, OfSchemas, export_schemas};
 
 use crate::content::{FileReceipt, TIMEOUT, WhichFile, charge_read, export_file, unexported, unread, unread_in};
 use crate::dispatch::{Call, Encoded, Question, Request};
