@@ -5,6 +5,7 @@ mod certificate;
 mod compare;
 pub(super) mod content;
 mod genesis;
+mod schemas;
 
 use super::client::{Preferred, Target, download};
 use super::find::ByKeyArguments;

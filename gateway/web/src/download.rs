@@ -2,10 +2,13 @@
 
 use super::request::Fields;
 use super::response;
-use crate::certificate::{self, Mark};
+use crate::certificate::{self, Mark, WantedSchemas};
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY};
 use axum::response::Response;
+use bytes::Bytes;
+use waybill_admin::operations::receipts::export_schemas;
+use waybill_broker::access::Session;
 use waybill_broker::broker::Broker;
 use waybill_ledger::genesis::Agreement;
 use waybill_protocol::batch::read_for_page;
@@ -21,9 +24,29 @@ pub(crate) struct Download {
     pub stem: String,
     /// The record that was asked for, if the receipt has others too.
     pub mark: Option<Mark>,
+    /// The receipts of the schemas that a certificate is to carry.
+    pub schemas: Vec<Bytes>,
 }
 
 impl Download {
+    /// Adds the schemas that the marked record names, if the query asks for a certificate.
+    pub async fn with_schemas(self, broker: &Broker, session: &Session, query: &Fields) -> Result<Self, String> {
+        if query.text(AS_CERTIFICATE.0) != AS_CERTIFICATE.1 {
+            return Ok(self);
+        }
+        let signed = broker.signed_genesis.clone();
+        let (wanted, mut download) = blocking(move || {
+            (WantedSchemas::of(&self.receipt, &signed.genesis, self.mark.as_slice(), read_for_page), self)
+        })
+        .await;
+        let WantedSchemas { topic, named } = wanted.map_err(|error| format!("There is no certificate: {error}."))?;
+        if !named.is_empty() {
+            let exported = Box::pin(export_schemas(broker, session, &topic.id.to_string(), &named)).await;
+            download.schemas.extend(exported.map_err(|error| format!("The record's schema cannot be read: {error}."))?);
+        }
+        Ok(download)
+    }
+
     /// Builds the response on a blocking thread, for callers in an async task.
     pub async fn answer(self, broker: &Broker, query: &Fields) -> Result<Response, String> {
         let genesis = broker.signed_genesis.clone();
@@ -33,9 +56,9 @@ impl Download {
 
     /// Builds the response. Call this on a blocking thread, since making a certificate verifies the receipt.
     pub fn respond(self, genesis: &Agreement, query: &Fields) -> Result<Response, String> {
-        let Download { receipt, stem, mark } = self;
+        let Download { receipt, stem, mark, schemas } = self;
         let (bytes, extension) = if query.text(AS_CERTIFICATE.0) == AS_CERTIFICATE.1 {
-            let page = certificate::write(&receipt, genesis, mark.as_slice(), read_for_page);
+            let page = certificate::write(&receipt, &schemas, genesis, mark.as_slice(), read_for_page);
             (page.map_err(|error| format!("There is no certificate: {error}."))?.into_bytes(), "html")
         } else {
             (receipt, "receipt")

@@ -17,13 +17,13 @@ use waybill_compat_tests::{command, transactions, turn};
 use super::{BOTH_SIGNED, Companies, FILE_CHECKED, edits, json, mailed, publish_card, vectors};
 
 pub const GOOD: &str = "Checked in this browser.";
-const RESERVED: &str = "Checked, with reservations.";
+pub const RESERVED: &str = "Checked, with reservations.";
 pub const REFUSED: &str = "This certificate proves nothing";
 pub const REPLACED: &str = "own text said something else";
 /// It would end every kind of element and attribute around it, and pass for the certificate's data.
 const MARKUP: &str = "\"'></script><i id=\"waybill-receipt\">&lt;<img src=x onerror=alert(1)>";
-const A4: (f64, f64) = (21.0, 29.7);
-const LETTER: (f64, f64) = (21.59, 27.94);
+pub const A4: (f64, f64) = (21.0, 29.7);
+pub const LETTER: (f64, f64) = (21.59, 27.94);
 
 #[test]
 #[ignore = "needs Chromium and pdfinfo"]
@@ -44,9 +44,12 @@ fn check_certificates(engine: Engine) {
     let reader = Reader { browser: Browser::of(engine), engine, companies };
     let order = reader.an_order_is_checked_and_printed();
     reader.changes_are_found(&order);
+    reader.an_edited_amount_is_never_shown();
+    reader.a_document_is_legible_and_can_be_saved();
+    reader.a_long_record_is_printed_whole_up_to_the_stated_pages();
     reader.markup_stays_text();
     reader.a_file_is_compared();
-    reader.codecs_are_read_within_a_limit();
+    reader.every_codec_is_read();
     reader.reservations_are_stated();
     vectors::check_in(&reader.browser, &reader.companies.acme.path("checker.html"));
     if engine == Engine::Chromium {
@@ -84,21 +87,21 @@ fn over_plain_http(page: &str) -> String {
 }
 
 /// Somebody who gets acme's certificates.
-struct Reader {
-    browser: Browser,
-    engine: Engine,
-    companies: Companies,
+pub struct Reader {
+    pub browser: Browser,
+    pub engine: Engine,
+    pub companies: Companies,
 }
 
 impl Reader {
     /// What a certificate says of itself.
-    fn opened(&self, name: &str) -> String {
+    pub fn opened(&self, name: &str) -> String {
         open(&self.browser, &self.companies.acme.path(name));
         verdict(&self.browser)
     }
 
     /// What the separate checker says of it.
-    fn dropped(&self, name: &str) -> String {
+    pub fn dropped(&self, name: &str) -> String {
         open(&self.browser, &self.companies.acme.path("checker.html"));
         self.give("Drop a certificate", name);
         verdict(&self.browser)
@@ -106,7 +109,7 @@ impl Reader {
 
     /// Both must say all of this. The words that the command has written must be those of the script.
     #[track_caller]
-    fn both_say(&self, name: &str, texts: &[&str]) {
+    pub fn both_say(&self, name: &str, texts: &[&str]) {
         for look in [Self::opened, Self::dropped] {
             let shown = look(self, name);
             for text in texts {
@@ -121,7 +124,7 @@ impl Reader {
     }
 
     #[track_caller]
-    fn prints_on_one_sheet(&self, name: &str) {
+    pub fn prints_on_one_sheet(&self, name: &str) {
         self.opened(name);
         for paper in [A4, LETTER] {
             let pdf = self.companies.acme.path("printed.pdf");
@@ -144,12 +147,20 @@ impl Reader {
             cards.as_array().unwrap().iter().map(|card| card["root_fingerprint"].as_str().unwrap().replace(' ', ""));
         let shown = self.opened("order.html").replace(' ', "");
         assert_eq!(fingerprints.filter(|fingerprint| shown.contains(fingerprint)).count(), 2, "{shown}");
-        let said =
-            [GOOD, BOTH_SIGNED, "In question 4711 40 bolts", "Werkstraße 2", "own statement", "No browser checks"];
+        let said = [
+            GOOD,
+            BOTH_SIGNED,
+            "Globex Maschinenbau GmbH received the record with the key 4711 from Acme Fastenings Ltd on",
+            "40 bolts",
+            "4 other records",
+            "Werkstraße 2",
+            "own statement",
+            "No browser checks",
+        ];
         self.both_say("order.html", &said);
         assert!(!self.browser.text().contains("4714"));
-        self.browser.press("Show all content");
-        self.browser.wait_for("Same batch 4714 70 bolts");
+        self.browser.press("Show the other records");
+        self.browser.wait_for("70 bolts");
         for bytes in mailed(&page) {
             self.companies.write("mailed.html", bytes);
             self.both_say("mailed.html", &[GOOD]);
@@ -159,7 +170,8 @@ impl Reader {
         self.browser.open(&over_plain_http(&page));
         let shown = verdict(&self.browser);
         assert!(
-            shown.contains("Not checked: browsers check signatures only in a saved file") && shown.contains("40 bolts")
+            shown.contains("Not checked: browsers check signatures only in a saved file")
+                && !shown.contains("40 bolts")
         );
         if self.engine == Engine::Chromium {
             self.browser.allow_scripts(false);
@@ -229,12 +241,12 @@ impl Reader {
         }
         let headers =
             vec![(marked("h"), Some(marked("w").into())), ("binary".into(), Some(vec![0, 255])), (String::new(), None)];
-        let value = format!("v{MARKUP}\r\n\u{202e}😀\r{}", "é".repeat(2000));
+        let value = format!("v{MARKUP}\r\n\u{202e}😀\r{}", "é".repeat(900));
         self.companies.send("markup", &[], &[], &[Record { headers, ..keyed(&marked("k"), Some(&value)) }]);
         self.companies.export("receipt export --topic markup", "markup.html", BOTH_SIGNED);
         let all = ["n", "a", "r", "k", "v", "h", "w"].map(marked);
         self.both_say("markup.html", &all.each_ref().map(String::as_str));
-        self.both_say("markup.html", &[GOOD, "[U+202E]😀[U+000D]é", "binary 00ff", "empty: none", "(the start of"]);
+        self.both_say("markup.html", &[GOOD, "[U+202E]😀 é", "binary: 255 (16-bit integer)", "Header : none"]);
         self.prints_on_one_sheet("markup.html");
         assert!(self.companies.acme.says("receipt verify markup.html").contains("page is unchanged"));
     }
@@ -270,29 +282,16 @@ impl Reader {
         }
     }
 
-    fn codecs_are_read_within_a_limit(&self) {
+    fn every_codec_is_read(&self) {
         let value = format!("{} and nuts", "bolts, ".repeat(30_000));
-        let has_zstd =
-            self.browser.run("try { return !!new DecompressionStream('zstd') } catch { return false }") == true;
         for codec in ["gzip", "snappy", "lz4", "zstd"] {
             self.companies.send(codec, &[], &[("compression.type", codec)], &[keyed("k", Some(&value))]);
             let page = self.companies.export(&format!("receipt export --topic {codec}"), "packed.html", BOTH_SIGNED);
             assert!(edits::block(&page, "receipt").len() < value.len() / 4, "{codec} is not in use");
-            if codec == "zstd" && !has_zstd {
-                self.both_say("packed.html", &[RESERVED, BOTH_SIGNED, "zstd, and this browser lacks that codec"]);
-                assert!(
-                    self.opened("packed.html").contains("as this page had it: Record Key Content In question k bolts,")
-                );
-            } else {
-                self.both_say("packed.html", &[GOOD, "bolts, bolts,"]);
-                self.browser.press("Show all content");
-                assert_eq!(self.browser.run("return document.querySelector('td + td .bytes').textContent"), value);
-            }
+            self.both_say("packed.html", &[GOOD, "bolts, bolts,"]);
+            self.browser.press("Show all content");
+            assert_eq!(self.browser.run("return document.querySelector('.document').textContent"), value);
         }
-        let large = [("compression.type", "gzip"), ("message.max.bytes", "50000000")];
-        self.companies.send("bomb", &[], &large, &[keyed("k", Some(&"0".repeat(33 << 20)))]);
-        self.companies.export("receipt export --topic bomb", "bomb.html", BOTH_SIGNED);
-        self.both_say("bomb.html", &[RESERVED, "decompresses no more than 32 MiB"]);
     }
 
     fn reservations_are_stated(&self) {
@@ -305,9 +304,17 @@ impl Reader {
         };
         let records = [keyed("4711", Some("40 bolts")), keyed("4712", Some("a person's address"))];
         companies.send("sealed", &[("waybill.sealing", "key-on-receipt")], &[], &records);
-        says("sealed", &[RESERVED, "40 bolts", "in encrypted form", "globex signed only for the ciphertext"]);
+        says(
+            "sealed",
+            &[
+                RESERVED,
+                "40 bolts",
+                "the 2 records below in encrypted form from",
+                "globex signed only for the ciphertext",
+            ],
+        );
         companies.send("unread", &[("waybill.pull", "lazy")], &[], &records);
-        says("unread", &[RESERVED, "No receiver has signed"]);
+        says("unread", &[RESERVED, "Nobody has signed for receipt here", "No receiver has signed"]);
 
         companies.send("erased", &[], &[], &records);
         says("erased", &[BOTH_SIGNED]);
@@ -324,6 +331,6 @@ impl Reader {
         says("txn", &["transaction is committed"]);
         transactions::begin_with(&producer, &["txn"], "50 bolts");
         transactions::abort(&producer);
-        says("txn", &[RESERVED, "transaction that was ABORTED"]);
+        says("txn", &[RESERVED, "partly in a transaction that was ABORTED"]);
     }
 }

@@ -19,6 +19,20 @@ pub fn of_the_page(page: &str) -> [String; 3] {
 /// Replaces bytes wherever the receipt has them, and puts its checksums right.
 pub fn in_receipt(page: &str, old: &[u8], new: &[u8]) -> String {
     let mut receipt = replaced(&block(page, "receipt"), old, new);
+    repair_checksums(&mut receipt);
+    with_block(page, "receipt", &receipt)
+}
+
+/// The same in the receipt of a certificate's schemas, which must be only one.
+pub fn in_schemas(page: &str, old: &[u8], new: &[u8]) -> String {
+    let mut schemas = replaced(&block(page, "schemas"), old, new);
+    let start =
+        schemas.windows(TITLE_BYTES).position(|bytes| bytes.starts_with(b"waybill-receipt@v")).expect("a receipt");
+    repair_checksums(&mut schemas[start..]);
+    with_block(page, "schemas", &schemas)
+}
+
+fn repair_checksums(receipt: &mut [u8]) {
     let mut position = TITLE_BYTES;
     let mut checksum = [0; 8];
     while let Some(length) = receipt[position..].first_chunk() {
@@ -28,7 +42,6 @@ pub fn in_receipt(page: &str, old: &[u8], new: &[u8]) -> String {
         receipt[end..end + 8].copy_from_slice(&checksum);
         position = end + 8;
     }
-    with_block(page, "receipt", &receipt)
 }
 
 /// Replaces bytes wherever the context has them.

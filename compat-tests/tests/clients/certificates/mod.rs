@@ -3,7 +3,9 @@
 //! The certificates are exported, mailed and tampered with, and each verifier checks them.
 
 mod browsers;
+mod documents;
 mod edits;
+mod schemas;
 mod vectors;
 
 use std::fs;
@@ -81,6 +83,12 @@ fn mailed(text: &str) -> [Vec<u8>; 4] {
     [format!("\u{feff}{}", windows.trim_end()).into(), windows.into(), text.replace('\n', "\r").into(), utf_16]
 }
 
+/// The text of a page's body after its title, without the markup.
+fn words_after_title(page: &str) -> String {
+    let body = page.split_once("</h1>").unwrap().1.split("<pre").next().unwrap();
+    body.split('<').map(|piece| piece.split_once('>').map_or(piece, |(_, text)| text)).collect()
+}
+
 fn json(finished: &Finished) -> Value {
     serde_json::from_slice(&finished.stdout).expect(&finished.stderr)
 }
@@ -96,8 +104,11 @@ fn a_certificate_survives_mail_and_no_edit() {
     assert!(!acme.path("other.html").exists());
     let by_key = companies.export("receipt export --topic orders --key 4711 --whole-batches", "key.html", BOTH_SIGNED);
     for page in [&page, &by_key] {
-        let marked: Vec<_> = page.lines().filter(|line| line.contains("<tr class=\"marked\">")).collect();
-        assert!(marked.len() == 1 && marked[0].contains("4711") && marked[0].contains("40 bolts"), "{marked:?}");
+        let text = page.split("<script").next().unwrap();
+        assert!(text.matches("record marked").count() == 1 && text.contains("40 bolts") && !text.contains("30 bolts"));
+        assert!(text.contains("also contains 4 other records"));
+        let begins = words_after_title(page);
+        assert!(begins.starts_with("globex received the record with the key 4711 from acme on "), "{begins}");
     }
     assert!(page.is_ascii() && page.contains("convinces no opponent") && page.contains("offset 1, in the batch"));
 
@@ -130,8 +141,22 @@ fn a_certificate_survives_mail_and_no_edit() {
     companies.write("plan.pdf", "a drawing");
     acme.says("access grant globex drawings");
     acme.says("file send drawings plan.pdf --wait");
-    companies.export("file receipt drawings plan.pdf", "plan.html", FILE_CHECKED);
+    let words = words_after_title(&companies.export("file receipt drawings plan.pdf", "plan.html", FILE_CHECKED));
+    assert!(words.starts_with("globex received the file plan.pdf from acme on "), "{words}");
+    for (said, received, checked) in [
+        (words, "globex had received it", "globex had checked the whole file"),
+        (acme.says("receipt explain plan.html"), "globex had received it", "globex had read the whole file"),
+    ] {
+        assert!(said.find(received).unwrap() < said.find(checked).unwrap(), "{said}");
+    }
     assert!(acme.says("receipt verify plan.html --file plan.pdf").contains("is the file that was sent"));
+
+    companies.send("unread", &[("waybill.pull", "lazy")], &[], &[keyed("4711", Some("40 bolts"))]);
+    let words = words_after_title(&companies.export("receipt export --topic unread", "unread.html", "40 bolts"));
+    assert!(
+        words.starts_with("Nobody has signed for receipt here: this shows only that acme sent the record"),
+        "{words}"
+    );
 
     acme.says(&format!("{export} --format 1 -o text.receipt"));
     let verdict = json(&acme.run("receipt verify text.receipt --json"));

@@ -13,10 +13,10 @@ use tempfile::TempDir;
 use waybill_compat_tests::browser::Browser;
 use waybill_compat_tests::command::Finished;
 use waybill_compat_tests::wait::LIMIT;
-use waybill_compat_tests::{binary, command};
+use waybill_compat_tests::{binary, command, release};
 
 use super::browsers::{GOOD, REFUSED, REPLACED, open, verdict};
-use super::edits;
+use super::{PYTHON_VERIFIER, edits};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/receipt/vectors");
 
@@ -101,7 +101,11 @@ pub fn check_in(browser: &Browser, checker: &Path) {
             said += &shown;
         }
     }
-    for text in ["under older rules, and only for offsets", "as it was first sent"] {
+    for text in [
+        "under older rules, and only for offsets",
+        "as it was first sent",
+        "do not prove that all of exactly this arrived",
+    ] {
         assert!(said.contains(text), "{text}");
     }
 
@@ -142,12 +146,37 @@ fn a_receipt_that_no_browser_could_check_makes_no_certificate() {
 }
 
 #[test]
+#[ignore = "needs Chromium, Python, git and the repository's history; slow: builds earlier releases"]
+fn every_verifier_takes_a_certificate_from_0_4() {
+    let signed = Signed::of("two-signatures");
+    fs::write(signed.path("order.receipt"), signed.receipt("valid.first-history.v3")).unwrap();
+    let run = |program: &Path, words: &[&str]| {
+        let mut started = Command::new(program);
+        command::run(started.args(words).current_dir(signed.path("")), b"", LIMIT).expect_success(words[1])
+    };
+    run(
+        &release::FOURTH.binary(),
+        &["receipt", "certificate", "order.receipt", "--genesis", "genesis.json", "-o", "old.html"],
+    );
+
+    let verified = run(&binary::waybill(), &["receipt", "verify", "old.html", "--genesis", "genesis.json"]);
+    assert!(verified.stderr.contains("PAGE NOT CHECKED"), "{verified:?}");
+    run(Path::new("python3"), &["-S", "-B", PYTHON_VERIFIER, "old.html", "--genesis", "genesis.json"]);
+    run(&binary::waybill(), &["receipt", "checker", "-o", "checker.html"]);
+    let browser = Browser::start();
+    open(&browser, &signed.path("checker.html"));
+    browser.choose("Drop a certificate", signed.path("old.html").to_str().unwrap());
+    browser.wait_for(GOOD);
+    browser.wait_for("globex received");
+}
+
+#[test]
 #[ignore = "needs Node.js"]
 fn the_checkers_own_tests_pass() {
     command::require(&["node", "--version"], "Node.js");
     let signed = Signed::of("two-signatures");
     signed.certificate("valid.signed-for.v3");
     let mut node = Command::new("node");
-    node.args(["--test", concat!(env!("CARGO_MANIFEST_DIR"), "/certificate/checker.test.mjs")]);
+    node.args(["--test", concat!(env!("CARGO_MANIFEST_DIR"), "/certificate/*.test.mjs")]);
     command::run(node.env("CERTIFICATE", signed.path("page.html")), b"", LIMIT).expect_success("the checker's tests");
 }

@@ -1,6 +1,6 @@
 //! Tests the web page, both in Chromium and with hand-written HTTP requests.
 
-mod client;
+pub(super) mod client;
 mod doors;
 mod markup;
 mod records;
@@ -13,7 +13,7 @@ use waybill_compat_tests::binary;
 use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-const PASSWORD: &str = "open-sesame";
+pub(super) const PASSWORD: &str = "open-sesame";
 
 /// Runs a command of `waybill` at an organisation's node. Tries again: the node may not have heard of the step before.
 fn run(network: &Network, organisation: &str, arguments: &[&str]) {

@@ -122,7 +122,7 @@ fn a_record_leads_to_its_receipt(browser: &Browser) {
     browser.wait_for("globex had received it");
     let link = "[...document.links].find(it => it.text.startsWith('as a certificate'))";
     let certificate = browser.run(&format!("return fetch({link}.href).then(it => it.text())"));
-    let marked = certificate.as_str().unwrap().lines().find(|line| line.contains("<tr class=\"marked\">"));
+    let marked = certificate.as_str().unwrap().lines().find(|line| line.contains("<p class=\"document\">"));
     assert!(marked.is_some_and(|row| row.contains("two pens")), "{marked:?}");
 }
 

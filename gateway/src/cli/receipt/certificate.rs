@@ -1,12 +1,13 @@
 //! Writes HTML certificates for `--html` and `waybill receipt certificate`, and the page that checks them for
 //! `waybill receipt checker`.
 
-use super::{by_key, saved};
+use super::{by_key, saved, schemas};
 use crate::cli::find::KeyArguments;
 use crate::cli::output;
 use crate::cli::output::{path, remark};
 use crate::cli::remote::{Remote, malformed};
 use crate::cli::{CliError, DirArgument, Output};
+use bytes::Bytes;
 use serde_json::json;
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -32,6 +33,9 @@ pub(in crate::cli) struct CertificateArguments {
     /// Confirm that the page may contain the other records of the key's batches. Whoever has it can read them.
     #[arg(long, requires = "keyed")]
     whole_batches: bool,
+    /// A receipt with the schemas that the records name. Can be repeated. Those in the receipt's archive are found anyway.
+    #[arg(long, value_name = "FILE")]
+    schemas: Vec<PathBuf>,
     /// The page to write.
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
@@ -54,7 +58,9 @@ pub(super) async fn wrap(
 ) -> Result<(), CliError> {
     let genesis = remote.insist(&SignedGenesis { topic: topic.to_owned() }).await?;
     let agreement = Agreement::parse(&genesis).map_err(|_| malformed())?;
-    let page = page_of(&read(spool.path())?, &agreement, marks)?;
+    let receipt = read(spool.path())?;
+    let schemas = schemas::from_node(remote, topic, &receipt, &agreement.genesis, marks).await?;
+    let page = page_of(&receipt, &schemas, &agreement, marks)?;
     fs::write(spool.path(), page).map_err(|error| CliError::file(spool.path(), error))
 }
 
@@ -65,7 +71,7 @@ pub(super) fn remark_on_name(output: &Path, is_certificate: bool) {
 }
 
 pub(super) fn of_receipt(
-    CertificateArguments { file, genesis, dir, key, whole_batches, output }: &CertificateArguments,
+    CertificateArguments { file, genesis, dir, key, whole_batches, schemas, output }: &CertificateArguments,
     out: &Output,
 ) -> Result<(), CliError> {
     let genesis = dir.genesis(genesis.as_deref())?;
@@ -73,7 +79,9 @@ pub(super) fn of_receipt(
         Some(key) => by_key::part_of(file, &genesis, &key, *whole_batches)?,
         None => (read(file)?, Vec::new()),
     };
-    let page = page_of(&receipt, &Agreement::load(&genesis)?, &marks)?;
+    let agreement = Agreement::load(&genesis)?;
+    let schemas = schemas::from_files(file, schemas, &receipt, &agreement.genesis, &marks)?;
+    let page = page_of(&receipt, &schemas, &agreement, &marks)?;
     // Only the owner may read the page, because it may contain records, like the file that an export writes.
     let created = output::create(output, output::FOR_OWNER);
     created.and_then(|mut file| file.write_all(page.as_bytes())).map_err(|error| CliError::file(output, error))?;
@@ -100,7 +108,7 @@ fn read(path: &Path) -> Result<Vec<u8>, CliError> {
     Ok(receipt)
 }
 
-fn page_of(receipt: &[u8], agreement: &Agreement, marks: &[Mark]) -> Result<String, CliError> {
-    let page = certificate::write(receipt, agreement, marks, read_for_receipt);
+fn page_of(receipt: &[u8], schemas: &[Bytes], agreement: &Agreement, marks: &[Mark]) -> Result<String, CliError> {
+    let page = certificate::write(receipt, schemas, agreement, marks, read_for_receipt);
     page.map_err(|error| CliError::CheckFailed(error.to_string()))
 }

@@ -1,66 +1,66 @@
 //! This module collects the parts of a receipt's stories that a certificate shows.
 //!
-//! There is one entry for each batch, and its content is cut to fit on a sheet of paper.
+//! There is one entry for each batch. Its marked records are read and laid out, as far as a printout has room for them.
+//! `assets/records.js` measures in the same way.
 
 use super::Mark;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use waybill_ledger::evidence::Level;
+use waybill_reading::{Part, Reading, Schemas};
 use waybill_receipts::receipt::{Content, Event, Story};
 use waybill_types::content::Record;
-use waybill_types::{Offset, OrgId, hex};
+use waybill_types::{Offset, OrgId};
 
-/// The limits on how much content is shown. `assets/view.js` has the same numbers.
-struct Room {
-    records: usize,
-    headers: usize,
-    characters: usize,
+/// How many printed pages the records of one certificate may fill.
+pub(super) const PAGES_MAX: usize = 30;
+/// What the style sheet fits on a page of A4 or Letter.
+const LINES_PER_PAGE: usize = 68;
+const COLUMNS: usize = 88;
+/// What a record's frame and labels take, and the space around a header.
+const LINES_PER_RECORD: usize = 3;
+const LINES_PER_HEADER: usize = 1;
+
+/// The lines that are left on the printout.
+pub(super) struct Room {
     lines: usize,
 }
-
-const MARKED: Room = Room { records: 10, headers: 4, characters: 600, lines: 8 };
-/// The limits for unmarked records, and for the keys and headers of all records.
-const OTHERS: Room = Room { records: 2, headers: 0, characters: 80, lines: 1 };
 
 pub(super) struct Batch {
     /// The batch's first story, without its records. The events and parties of the batch's other stories are merged
     /// into it.
     pub story: Story,
-    pub rows: Vec<Row>,
-    /// The number of records that did not get a row.
-    pub left_out: usize,
-    /// The offsets of the marked records that got a row.
+    /// The offsets of the marked records.
     pub marked: Vec<Offset>,
+    /// The first of those records, as far as there is room.
+    pub rows: Vec<Row>,
+    /// The number of records that the receipt contains and that are not marked.
+    pub others: usize,
 }
 
-/// A record, cut to size.
+/// A record in legible form. A null key or value is `None`.
 pub(super) struct Row {
-    pub is_marked: bool,
-    pub key: Excerpt,
-    pub value: Excerpt,
-    pub headers: Vec<(Excerpt, Excerpt)>,
-    pub headers_left_out: usize,
+    pub key: Option<Excerpt>,
+    pub value: Option<Excerpt>,
+    pub headers: Vec<(Option<Excerpt>, Option<Excerpt>)>,
+    has_all_headers: bool,
 }
 
-/// The start of a key, a value or a header.
-pub(super) enum Excerpt {
-    Null,
-    Empty,
-    Shown {
-        /// The part that is shown, in hexadecimal unless it is text.
-        start: String,
-        is_text: bool,
-        /// The full size in bytes, if only a part is shown.
-        whole_bytes: Option<usize>,
-    },
+/// A key, a value or a header, as far as there is room.
+pub(super) struct Excerpt {
+    /// The size of the original.
+    pub bytes: usize,
+    /// The name of the reading.
+    pub reading: String,
+    pub is_understood: bool,
+    pub start: String,
+    is_cut: bool,
 }
 
 impl Batch {
-    pub fn new(mut story: Story, marks: &[Mark]) -> Self {
-        let records = take_records(&mut story);
-        let mut batch = Batch { story, rows: Vec::new(), left_out: 0, marked: Vec::new() };
-        batch.add_records(records, marks);
-        batch
+    /// Begins a batch with its first story, from which the records have been [taken](take_records).
+    pub fn new(story: Story) -> Self {
+        Batch { story, marked: Vec::new(), rows: Vec::new(), others: 0 }
     }
 
     /// Whether the story is about other offsets of this batch.
@@ -68,8 +68,8 @@ impl Batch {
         (story.partition, story.events[0].leaf_index) == (self.story.partition, self.sent().leaf_index)
     }
 
-    pub fn add(&mut self, mut story: Story, marks: &[Mark]) {
-        self.add_records(take_records(&mut story), marks);
+    /// Adds the evidence of another story of this batch.
+    pub fn merge(&mut self, mut story: Story) {
         let known = &mut self.story;
         story.events.retain(|event| known.events.iter().all(|it| it.leaf_index != event.leaf_index));
         known.events.extend(story.events);
@@ -77,29 +77,14 @@ impl Batch {
         known.parties.extend(story.parties);
     }
 
-    fn add_records(&mut self, records: Vec<Record>, marks: &[Mark]) {
-        let partition = self.story.partition;
-        let marks: Option<Vec<_>> = (!marks.is_empty())
-            .then(|| marks.iter().filter(|mark| mark.partition.is_none_or(|only| only == partition)).collect());
+    pub fn add_records(&mut self, records: &[Record], marks: &[Mark], schemas: &Schemas, room: &mut Room) {
         for record in records {
-            let covers = |mark: &&Mark| (mark.first..=mark.last).contains(&record.offset);
-            let is_marked = marks.as_ref().is_none_or(|marks| marks.iter().any(covers));
-            let room = if is_marked { &MARKED } else { &OTHERS };
-            if self.rows.iter().filter(|row| row.is_marked == is_marked).count() == room.records {
-                self.left_out += 1;
+            if !Mark::any_covers(marks, self.story.partition, record.offset) {
+                self.others += 1;
                 continue;
             }
-            self.marked.extend(is_marked.then_some(record.offset));
-            let header = |(name, value): &(Bytes, Option<Bytes>)| {
-                (Excerpt::new(Some(name), &OTHERS), Excerpt::new(value.as_ref(), &OTHERS))
-            };
-            self.rows.push(Row {
-                is_marked,
-                key: Excerpt::new(record.key.as_ref(), &OTHERS),
-                value: Excerpt::new(record.value.as_ref(), room),
-                headers: record.headers.iter().take(room.headers).map(header).collect(),
-                headers_left_out: record.headers.len().saturating_sub(room.headers),
-            });
+            self.marked.push(record.offset);
+            self.rows.extend(room.begins(LINES_PER_RECORD).then(|| Row::new(record, schemas, room)));
         }
     }
 
@@ -118,29 +103,89 @@ impl Batch {
     }
 }
 
-fn take_records(story: &mut Story) -> Vec<Record> {
+/// Takes the records out of a story, which still says what kind of content it had.
+pub(super) fn take_records(story: &mut Story) -> Vec<Record> {
     match &mut story.content {
         Some(Content::Sent(records) | Content::Rewritten(records)) => std::mem::take(records),
         Some(Content::File(_)) | None => Vec::new(),
     }
 }
 
-impl Excerpt {
-    fn new(bytes: Option<&Bytes>, &Room { characters, lines, .. }: &Room) -> Self {
-        let Some(bytes) = bytes else { return Excerpt::Null };
-        if bytes.is_empty() {
-            return Excerpt::Empty;
-        }
-        let is_binary = |it: char| it.is_control() && !matches!(it, '\t' | '\n' | '\r');
-        let (start, is_text, is_whole) = match str::from_utf8(bytes) {
-            Ok(text) if !text.contains(is_binary) => {
-                let start: String = text.chars().take(characters).collect();
-                let start = start.split('\n').take(lines).collect::<Vec<_>>().join("\n");
-                let is_whole = start.len() == text.len();
-                (start, true, is_whole)
-            }
-            _ => (hex::encode(&bytes[..bytes.len().min(characters / 2)]), false, bytes.len() <= characters / 2),
+impl Row {
+    fn new(record: &Record, schemas: &Schemas, room: &mut Room) -> Self {
+        let read = |part: Option<Part<'_>>, room: &mut Room| {
+            let part = part?;
+            let Reading { name, text, is_understood } = part.read(schemas);
+            let start = room.fit(&text).to_owned();
+            Some(Excerpt {
+                bytes: part.bytes().len(),
+                reading: name,
+                is_understood,
+                is_cut: start.len() < text.len(),
+                start,
+            })
         };
-        Excerpt::Shown { start, is_text, whole_bytes: (!is_whole).then_some(bytes.len()) }
+        // The value gets its room before the headers, although it is printed after them.
+        let key = read(Part::key_of(record), room);
+        let value = read(Part::value_of(record), room);
+        let header = |(name, value): &(Bytes, Option<Bytes>)| {
+            let fits = room.begins(LINES_PER_HEADER);
+            fits.then(|| (read(Some(Part::value(name)), room), read(value.as_deref().map(Part::header), room)))
+        };
+        let headers = Vec::from_iter(record.headers.iter().map_while(header));
+        Row { key, value, has_all_headers: headers.len() == record.headers.len(), headers }
+    }
+
+    /// Whether any of the record is left out for lack of room.
+    pub fn is_cut(&self) -> bool {
+        let of_headers = self.headers.iter().flat_map(|(name, value)| [name, value]);
+        !self.has_all_headers || of_headers.chain([&self.key, &self.value]).flatten().any(|excerpt| excerpt.is_cut)
+    }
+}
+
+impl Room {
+    /// The room of a whole certificate.
+    pub fn of_printout() -> Self {
+        Room { lines: PAGES_MAX * LINES_PER_PAGE }
+    }
+
+    /// Whether there is room to begin something that takes these lines besides its text. If so, they are spent.
+    fn begins(&mut self, lines: usize) -> bool {
+        self.lines = self.lines.saturating_sub(lines);
+        self.lines > 0
+    }
+
+    /// Spends the lines of a text, and returns as much of its start as fits.
+    fn fit<'a>(&mut self, text: &'a str) -> &'a str {
+        let mut column = COLUMNS;
+        for (position, character) in text.char_indices() {
+            let width = match character {
+                '\t' => 8,
+                // Characters from Hangul on may be twice as wide as others.
+                '\u{1100}'.. => 2,
+                _ => 1,
+            };
+            if column + width > COLUMNS {
+                let Some(left) = self.lines.checked_sub(1) else { return &text[..position] };
+                self.lines = left;
+                column = 0;
+            }
+            column = if character == '\n' { COLUMNS } else { column + width };
+        }
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_empty_and_wide_lines_all_use_up_the_room() {
+        let fitting = |text: &str| Room { lines: 2 }.fit(text).chars().count();
+        assert_eq!(fitting(&"a".repeat(1000)), 2 * COLUMNS);
+        assert_eq!(fitting(&"語".repeat(1000)), COLUMNS);
+        assert_eq!(fitting("\n\n\n\n"), 2);
+        assert_eq!(fitting("one\ntwo"), 7);
     }
 }

@@ -3,7 +3,8 @@
 //! Both embed the same script and style, and neither loads anything from elsewhere.
 
 use super::batches::Batch;
-use super::{ledger, signed};
+use super::schemas::SignedSchema;
+use super::{ledger, signed, summary};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
@@ -24,12 +25,28 @@ const MODULES: &[&str] = &[
     include_str!("assets/codecs.js"),
     include_str!("assets/content.js"),
     include_str!("assets/check.js"),
+    include_str!("assets/reading/text.js"),
+    include_str!("assets/reading/numbers.js"),
+    include_str!("assets/reading/layout.js"),
+    include_str!("assets/reading/values.js"),
+    include_str!("assets/reading/avro-schema.js"),
+    include_str!("assets/reading/avro.js"),
+    include_str!("assets/reading/protobuf.js"),
+    include_str!("assets/reading/registry.js"),
+    include_str!("assets/reading/reading.js"),
+    include_str!("assets/schemas.js"),
     include_str!("assets/sha256.js"),
+    include_str!("assets/times.js"),
+    include_str!("assets/elements.js"),
+    include_str!("assets/records.js"),
     include_str!("assets/view.js"),
+    include_str!("assets/summary.js"),
     include_str!("assets/main.js"),
 ];
 /// In Base64, this many bytes make a line of 76 characters, as in MIME.
 const BYTES_PER_LINE: usize = 57;
+/// Mail allows lines of 998 characters. A longer line of content is broken here, by a comment.
+const LINE_CHARS_MAX: usize = 800;
 
 /// The modules joined into one script. Their comments are kept, so that an opponent's expert can review the code.
 static SCRIPT: LazyLock<String> = LazyLock::new(|| {
@@ -50,6 +67,7 @@ pub fn policy() -> String {
 pub fn checker() -> String {
     let body = html! {
         label #choose .drop { "Drop a certificate here, or choose one." input type="file"; }
+        div #summary {}
         p #verdict .verdict.caution role="status" { strong { "This page needs JavaScript." } }
         div #signed hidden {}
         (comparison(false))
@@ -67,13 +85,16 @@ pub fn checker() -> String {
 }
 
 /// `blocks` are the ids and bytes of the data that the page carries.
-pub(super) fn certificate(batches: &[Batch], blocks: [(&str, &[u8]); 2]) -> String {
+pub(super) fn certificate(batches: &[Batch], schemas: &[SignedSchema], blocks: &[(&str, &[u8])]) -> String {
+    let parties = signed::parties(batches, schemas);
     let body = html! {
+        div #summary { (summary::part(batches, &parties)) }
         p #verdict .verdict.caution role="status" {
             strong { "Not checked." }
-            " This is the text as it was exported. To check it, save this file and open it in a browser with JavaScript."
+            noscript { " Anybody could have edited this text." }
+            " To check it, save this file and open it in a current browser with JavaScript."
         }
-        div #signed { (signed::part(batches)) }
+        div #signed { (signed::part(batches, &parties, schemas)) }
         (comparison(batches.iter().any(|batch| batch.story.file().is_some())))
         section #ledger { (ledger_heading()) (ledger::part(batches)) }
         footer {
@@ -151,10 +172,23 @@ fn document(title: &str, body: Markup) -> String {
 /// Converts markup to ASCII in short lines, which survive the conversions that mail systems make.
 fn for_mail(markup: &str) -> String {
     let mut ascii = String::with_capacity(markup.len());
+    let mut line_start = 0;
+    // The character that ends the tag or the character reference that is being copied.
+    let mut closing = None;
     for character in markup.replace("</p>", "</p>\n").replace("</li>", "</li>\n").replace("</tr>", "</tr>\n").chars() {
+        if closing.is_none() && ascii.len() - line_start >= LINE_CHARS_MAX {
+            ascii.push_str("<!--\n-->");
+            line_start = ascii.len();
+        }
         match character.is_ascii() {
             true => ascii.push(character),
             false => ascii.push_str(&format!("&#{};", u32::from(character))),
+        }
+        match (closing, character) {
+            (_, '\n') => line_start = ascii.len(),
+            (None, '<') => closing = Some('>'),
+            (None, '&') => closing = Some(';'),
+            _ => closing = closing.filter(|closing| *closing != character),
         }
     }
     ascii
@@ -166,11 +200,28 @@ mod tests {
 
     #[test]
     fn the_script_cannot_end_its_element_or_be_taken_for_data() {
-        for text in ["</script", "<!--", "id=\"waybill-receipt\">", "id=\"waybill-context\">", "\r", " \n"] {
+        for text in [
+            "</script",
+            "<!--",
+            "id=\"waybill-receipt\">",
+            "id=\"waybill-context\">",
+            "id=\"waybill-schemas\">",
+            "\r",
+            " \n",
+        ] {
             assert!(!SCRIPT.contains(text) && !STYLE.contains(text), "{text}");
         }
         let page = checker();
         assert!(page.is_ascii() && page.lines().all(|line| line.len() < 998));
         assert_eq!(page.lines().find_map(release_in), Some(RELEASE));
+    }
+
+    #[test]
+    fn a_long_line_of_content_is_broken_outside_tags_and_references() {
+        let markup = html! { @for _ in 0..500 { span.bytes { "ü<&" } } }.into_string();
+        let mailed = for_mail(&markup);
+        assert!(mailed.lines().count() > 10 && mailed.lines().all(|line| line.len() < 998));
+        assert_eq!(mailed.replace("<!--\n-->", "").replace("&#252;", "ü"), markup);
+        assert!(mailed.split("<!--\n-->").all(|line| line.ends_with(['>', ';'])));
     }
 }

@@ -3,12 +3,14 @@
 //! `assets/view.js` renders the same text from the bytes that a browser has verified, and reports any difference from
 //! the page. Change both together.
 
-use super::batches::{Batch, Excerpt, Row};
+use super::batches::Batch;
+use super::records;
+use super::schemas::SignedSchema;
 use maud::{Markup, html};
 use waybill_ledger::evidence::Level;
 use waybill_ledger::manifest::Manifest;
-use waybill_protocol::text::is_disruptive;
 use waybill_receipts::receipt::{Content, Party, SignedFor};
+use waybill_types::plural::agreeing;
 use waybill_types::{LedgerEntry, OrgId};
 
 /// A sentence about a batch.
@@ -17,18 +19,24 @@ enum Statement {
     Caution(String),
 }
 use Statement::{Caution, Good};
-use waybill_types::plural::count;
 
-pub(super) fn part(batches: &[Batch]) -> Markup {
+/// Returns the senders, and then the receivers.
+pub(super) fn parties<'a>(batches: &'a [Batch], schemas: &'a [SignedSchema]) -> Vec<&'a Party> {
     let senders = batches.iter().map(|batch| &batch.sent().org);
     let mut parties: Vec<&Party> = Vec::new();
     for org in senders.chain(batches.iter().flat_map(Batch::receivers)) {
         if parties.iter().all(|party| party.org != *org) {
             // Show the organisation's oldest root, since only that root vouches for all of its signatures.
-            let all = batches.iter().flat_map(|batch| &batch.story.parties).filter(|party| party.org == *org);
+            let of_schemas = schemas.iter().filter(|schema| schema.org() == org).map(|schema| &schema.story);
+            let stories = batches.iter().map(|batch| &batch.story).chain(of_schemas);
+            let all = stories.flat_map(|story| &story.parties).filter(|party| party.org == *org);
             parties.extend(all.min_by_key(|party| party.earlier_roots.len()));
         }
     }
+    parties
+}
+
+pub(super) fn part(batches: &[Batch], parties: &[&Party], schemas: &[SignedSchema]) -> Markup {
     html! {
         h2 { "Who" }
         div.parties { @for each in parties { (party(each, batches)) } }
@@ -46,23 +54,35 @@ pub(super) fn part(batches: &[Batch]) -> Markup {
                 }
                 @match &batch.story.content {
                     Some(Content::File(manifest)) => (file(manifest)),
-                    Some(_) => (records(batch)),
+                    Some(_) => (records::part(batch)),
                     None => {},
                 }
+            }
+        }
+        @for of_one in schemas.chunk_by(|left, right| left.org() == right.org()) {
+            @let ids = Vec::from_iter(of_one.iter().map(|signed| signed.schema.id.to_string()));
+            p.note.schemas {
+                "This file carries " (agreeing(ids.len(), "schema", "schemas")) " " (ids.join(", "))
+                ", which " (of_one[0].org()) " signed for this topic."
             }
         }
     }
 }
 
 /// Renders text that another party wrote. Characters that are invisible, or that reorder the text around them, are
-/// shown as code points.
+/// shown by their names or numbers.
 pub(super) fn visible(text: &str) -> Markup {
-    let is_hidden = |it: char| {
-        is_disruptive(it) && !matches!(it, '\t' | '\n')
-            || matches!(it, '\u{ad}' | '\u{61c}' | '\u{200b}' | '\u{2060}'..='\u{2065}' | '\u{feff}')
-    };
-    let shown = |it: char| if is_hidden(it) { format!("[U+{:04X}]", u32::from(it)) } else { it.to_string() };
-    html! { bdi { (text.replace("\r\n", "\n").chars().map(shown).collect::<String>()) } }
+    html! { bdi { (waybill_reading::visible(text)) } }
+}
+
+/// Whether an organisation has signed for all of a batch as it is shown, or for the whole of its file.
+pub(super) fn has_signed_for_all(batch: &Batch, org: &OrgId) -> bool {
+    let has_read = batch.story.checked_by().any(|checker| checker == org);
+    batch.receivers().contains(org) && matches!(receiver_statement(batch, org, has_read), Good(_))
+}
+
+pub(super) fn is_aborted(batch: &Batch) -> bool {
+    batch.shows(Level::TxnAborted) || batch.shows(Level::TxnContradicted)
 }
 
 fn party(Party { org, root, earlier_roots, card }: &Party, batches: &[Batch]) -> Markup {
@@ -119,7 +139,7 @@ fn statements(batch: &Batch) -> Vec<Statement> {
         all.push(Caution("No receiver has signed here. This shows sending only.".into()));
     }
 
-    if batch.shows(Level::TxnAborted) || batch.shows(Level::TxnContradicted) {
+    if is_aborted(batch) {
         all.push(Caution(
             "The batch is part of a transaction that was ABORTED, so applications should ignore it.".into(),
         ));
@@ -173,45 +193,5 @@ fn file(Manifest { name, size, sha256, metadata, .. }: &Manifest) -> Markup {
             tr { th { "SHA-256" } td { span.fingerprint { (sha256) } } }
             @for (name, value) in metadata { tr { th { "Metadata" } td { (visible(name)) ": " (visible(value)) } } }
         } }
-    }
-}
-
-fn records(batch: &Batch) -> Markup {
-    html! {
-        div {
-            table.records {
-                thead { tr { th { "Record" } th { "Key" } th { "Content" } } }
-                tbody { @for each in &batch.rows { (row(each)) } }
-            }
-            @if batch.left_out > 0 { p.note.more { "The batch has " (count(batch.left_out, "more record")) "." } }
-        }
-    }
-}
-
-fn row(Row { is_marked, key, value, headers, headers_left_out }: &Row) -> Markup {
-    html! {
-        tr class=(if *is_marked { "marked" } else { "others" }) {
-            th { @if *is_marked { "In question" } @else { "Same batch" } }
-            td { (excerpt(key)) }
-            td {
-                p { (excerpt(value)) }
-                @for (name, value) in headers { p { span.note { "Header " } (excerpt(name)) ": " (excerpt(value)) } }
-                @if *headers_left_out > 0 { p.note.more { (count(*headers_left_out, "more header")) } }
-            }
-        }
-    }
-}
-
-fn excerpt(excerpt: &Excerpt) -> Markup {
-    html! {
-        @match excerpt {
-            Excerpt::Null => span.note { "none" },
-            Excerpt::Empty => span.note { "empty" },
-            Excerpt::Shown { start, is_text, whole_bytes } => {
-                @if !is_text { span.note { "binary " } }
-                span.bytes { (visible(start)) }
-                @if let Some(bytes) = whole_bytes { span.note.more { " (the start of " (bytes) " bytes)" } }
-            },
-        }
     }
 }

@@ -80,5 +80,6 @@ pub(crate) async fn download(broker: &Broker, viewer: &Viewer, query: &Fields) -
     // This is safe in a header, since a topic's name has only letters, digits and `._-`.
     let stem = format!("{}-{partition}-{offset}", named.name);
     let mark = Mark { partition: Some(partition), first: offset, last: offset };
-    Download { receipt: bytes, stem, mark: Some(mark) }.answer(broker, query).await
+    let download = Download { receipt: bytes, stem, mark: Some(mark), schemas: Vec::new() };
+    download.with_schemas(broker, session, query).await?.answer(broker, query).await
 }

@@ -120,7 +120,8 @@ pub(crate) async fn receipt(broker: &Broker, viewer: &Viewer, query: &Fields) ->
     let offset = entry.base_offset;
     // Name the download after the topic. Unlike a file's name, a topic's has only letters, digits and `._-`, so it is
     // safe in a header.
-    let download = Download { receipt: bytes, stem: format!("{}-{offset}", named.name), mark: None };
+    let download =
+        Download { receipt: bytes, stem: format!("{}-{offset}", named.name), mark: None, schemas: Vec::new() };
     Ok(missing.attach(download.answer(broker, query).await?))
 }
 

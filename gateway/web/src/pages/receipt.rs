@@ -59,7 +59,7 @@ pub(super) fn page(visit: &Visit) -> Page {
 /// The receipt as a download.
 pub(super) fn file(visit: &Visit) -> Result<Response, String> {
     let (stem, receipt) = export(visit)?;
-    Download { receipt, stem, mark: None }.respond(&visit.site.broker.signed_genesis, &visit.query)
+    Download { receipt, stem, mark: None, schemas: Vec::new() }.respond(&visit.site.broker.signed_genesis, &visit.query)
 }
 
 /// The stem of a file name, and the receipt in the format that `waybill receipt export` would choose.

@@ -65,6 +65,11 @@ impl Page {
         &self.0
     }
 
+    /// Whether the page has an element with this id.
+    pub fn has_block(&self, id: &str) -> bool {
+        self.0.contains(&Self::opening(id))
+    }
+
     /// Decodes the Base64 in the element with this id. Fails unless the page has exactly one such element.
     pub fn block(&self, id: &str) -> Result<Bytes, VerifyError> {
         let malformed = |what| ParseError::Encoding(DecodeError::Invalid(what));

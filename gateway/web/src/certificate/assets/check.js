@@ -15,7 +15,7 @@ import { Invalid, Reader, Unchecked, bigEndian, demand, joined, merkleRoot, same
 /** @import { Bytes } from "./wire.js" */
 
 /** @typedef {Extract["entries"][number] & { signer: Signer, timeMs: bigint }} Leaf An entry whose signature is checked. */
-/** @typedef {{ topic: string, owner: string, partition: number, cluster: Bytes }} Ledger */
+/** @typedef {{ topic: string, topicId: Bytes, owner: string, partition: number, cluster: Bytes }} Ledger */
 /** @typedef {Awaited<ReturnType<typeof check>>} Checked */
 
 /** No less than the command writes. */
@@ -127,12 +127,12 @@ export class Batch {
 /**
  * Throws `Invalid` or `Unchecked` unless all of it holds.
  * @param {{ receipt: Bytes, context: Bytes }} blocks
+ * @param {Context} context
  */
-export async function check(blocks) {
+export async function check(blocks, context = readContext(blocks.context)) {
   if (!globalThis.crypto?.subtle) {
     throw new Unchecked("browsers check signatures only in a saved file or over HTTPS. Save this page, and open the file");
   }
-  const context = readContext(blocks.context);
   demand(context.marks.length <= MARKS_MAX, "it marks more records than a certificate can");
   const { frames, hasContent } = await readFrames(blocks.receipt);
   frames.reverse();
@@ -158,7 +158,8 @@ export async function check(blocks) {
 
   const signers = batches.flatMap((batch) => [...batch.leaves].map(({ signer }) => signer));
   const names = new Set([...batches.map(({ sender }) => sender), ...batches.flatMap((batch) => batch.receivers())]);
-  return { batches, parties: await Promise.all([...names].map((org) => keyring.party(org, signers))), marks: context.marks };
+  const parties = await Promise.all([...names].map((org) => keyring.party(org, signers)));
+  return { batches, parties, marks: context.marks, context, head, keyring };
 }
 
 /**
@@ -172,7 +173,7 @@ async function ledgerOf(body, network) {
   data.take(8 + 1 + 1 + 4); // Time, two flags and version.
   const id = data.take(20);
   const cluster = await tagged("waybill-cluster-v1", network, id, await tagged("waybill-body-v1", body));
-  return { topic: data.string(), owner: data.org(), partition: new Reader(id.subarray(16)).u32(), cluster };
+  return { topic: data.string(), topicId: id.subarray(0, 16), owner: data.org(), partition: new Reader(id.subarray(16)).u32(), cluster };
 }
 
 /**
@@ -180,7 +181,7 @@ async function ledgerOf(body, network) {
  * @param {Ledger} ledger
  * @param {Keyring} keyring
  */
-async function signedLeaves(extracts, { cluster }, keyring) {
+export async function signedLeaves(extracts, { cluster }, keyring) {
   /** @type {Map<bigint, Leaf>} */
   const leaves = new Map();
   for (const { timeMs, firstLeaf, origin, count, header, signature, entries, branch } of extracts) {

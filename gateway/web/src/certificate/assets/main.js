@@ -1,14 +1,20 @@
 // The two pages: a certificate, which checks itself, and the separate checker, which takes a certificate as a file.
 
-import { check } from "./check.js";
+import { button, element, visible } from "./elements.js";
 import { blocks, blocksOfFile } from "./receipt.js";
+import { Room } from "./records.js";
+import { checkWithSchemas } from "./schemas.js";
 import { hashFile } from "./sha256.js";
-import { BRIEF, FULL, element, ledgerPart, signedPart, visible } from "./view.js";
+import { summaryPart } from "./summary.js";
+import { ledgerPart, signedPart } from "./view.js";
 import { Invalid, Unchecked } from "./wire.js";
 
-/** @import { Checked } from "./check.js" */
 /** @import { Manifest } from "./content.js" */
-/** @import { Child } from "./view.js" */
+/** @import { Child } from "./elements.js" */
+/** @import { Certificate } from "./schemas.js" */
+
+/** The parts of the page that show nothing but what this script has checked. */
+const CHECKED_PARTS = ["summary", "signed"];
 
 /** @type {Manifest[]} Those of the certificate that is displayed. */
 let manifests = [];
@@ -35,64 +41,84 @@ function announce(id, tone, headline, ...rest) {
 
 /** @param {unknown} error */
 function announceFailure(error) {
+  takeDown();
+  document.getElementById("compare")?.toggleAttribute("hidden", true);
   if (error instanceof Invalid) {
+    document.getElementById("ledger")?.toggleAttribute("hidden", true);
     announce("verdict", "bad", "This certificate proves nothing:", `${error.message}.`);
-    for (const id of ["signed", "compare", "ledger"]) document.getElementById(id)?.toggleAttribute("hidden", true);
   } else {
-    announce("verdict", "caution", "Not checked:", error instanceof Unchecked ? error.message : String(error), ".");
+    const reason = error instanceof Unchecked ? error.message : String(error);
+    announce("verdict", "caution", "Not checked:", reason, ". Nothing is shown of what it claims to contain.");
   }
 }
 
+/** Removes all that the checked parts show, and returns it. */
+function takeDown() {
+  const shown = element("div");
+  for (const id of CHECKED_PARTS) shown.append(element("div", Array.from(document.getElementById(id)?.childNodes ?? [])));
+  return shown;
+}
+
 /**
- * @param {Checked} checked
+ * What a reader would read there. White space between elements does not count, but a gap within a record's text does.
+ * @param {HTMLElement} shown
+ */
+function wordsOf(shown) {
+  const contents = Array.from(shown.querySelectorAll(".bytes"), (it) => it.textContent.replace(/\s+/g, " "));
+  return JSON.stringify([shown.textContent.replace(/\s/g, ""), contents]);
+}
+
+/**
+ * @param {Certificate} certificate
+ * @param {HTMLElement | null} written What the page had said, to be compared.
  * @param {Child[]} remarks
  */
-function display(checked, ...remarks) {
+function display(certificate, written, ...remarks) {
+  const summary = summaryPart(certificate);
+  const brief = signedPart(certificate, new Room());
+  const own = element("div", [...summary, ...brief].map((it) => it.cloneNode(true)));
+  own.querySelectorAll("button").forEach((it) => it.remove());
+  const isEdited = written !== null && wordsOf(written) !== wordsOf(own);
+
   const signed = part("signed");
-  signed.replaceChildren(...signedPart(checked, BRIEF));
+  part("summary").replaceChildren(...summary);
+  signed.replaceChildren(...brief);
   if (signed.querySelector(".more")) {
-    const button = element("button", "Show all content");
-    button.onclick = () => signed.replaceChildren(...signedPart(checked, FULL));
-    signed.append(button);
+    signed.append(button("Show all content", () => signed.replaceChildren(...signedPart(certificate, new Room(Infinity)))));
   }
-  manifests = checked.batches.flatMap(({ file }) => file ?? []);
-  signed.className = "checked";
-  signed.hidden = false;
+  for (const id of CHECKED_PARTS) Object.assign(part(id), { className: "checked", hidden: false });
+  manifests = certificate.batches.flatMap(({ file }) => file ?? []);
   part("compare").hidden = manifests.length === 0;
   part("compared").replaceChildren();
 
   const holds = "The signatures under Who and What are genuine, and lead to the fingerprints shown. ";
-  if (signed.querySelector(".caution")) announce("verdict", "caution", "Checked, with reservations.", holds, ...remarks);
-  else announce("verdict", "good", "Checked in this browser.", holds, ...remarks);
+  const edited = isEdited && element("strong", "The page's own text said something else, and has been replaced by what was signed.");
+  if (signed.querySelector(".caution")) announce("verdict", "caution", "Checked, with reservations.", holds, edited, ...remarks);
+  else announce("verdict", isEdited ? "caution" : "good", "Checked in this browser.", holds, edited, ...remarks);
 }
 
 async function checkThisPage() {
+  // The page's own text goes first, so that no failure can leave it in view.
+  const written = takeDown();
+  accept(document.documentElement, part("compare"), compare);
+  announce("verdict", "busy", "Checking");
   const found = (/** @type {string} */ name) => Array.from(document.querySelectorAll(`#waybill-${name}`), (it) => it.textContent);
-  const checked = await check(blocks(found));
-  const written = Array.from(part("signed").children);
-  const words = (/** @type {Element[]} */ all) => all.map((it) => it.textContent).join("").replace(/\s/g, "");
-  if (checked.batches.some(({ unreadable }) => unreadable !== null)) {
-    display(checked);
-    const batches = written.filter((it) => it.matches("article")).filter((_, index) => checked.batches[index]?.unreadable);
-    part("ledger").append(element("p", "The content, as this page had it:"), ...batches.flatMap((it) => it.querySelector("div") ?? []));
-  } else if (words(written) === words(signedPart(checked, BRIEF))) {
-    display(checked);
-  } else {
-    display(checked, element("strong", "The page's own text said something else, and has been replaced by what was signed."));
-    part("verdict").className = "verdict caution";
-  }
+  const certificate = await checkWithSchemas(blocks(found));
+  // Where this script cannot read a batch, the text differs without any edit. It is dropped all the same.
+  display(certificate, certificate.batches.some(({ unreadable }) => unreadable !== null) ? null : written);
 }
 
 /** @param {File} file */
 async function checkCertificate(file) {
   const own = ++turn;
   manifests = [];
-  for (const id of ["signed", "compare", "ledger"]) part(id).hidden = true;
+  takeDown();
+  for (const id of ["compare", "ledger"]) part(id).hidden = true;
   announce("verdict", "busy", "Checking", visible(file.name));
   try {
-    const checked = await check(await blocksOfFile(file));
+    const checked = await checkWithSchemas(await blocksOfFile(file));
     if (own !== turn) return;
-    display(checked, "This is what was signed in ", visible(file.name), ", whatever its own page displays.");
+    display(checked, null, "This is what was signed in ", visible(file.name), ", whatever its own page displays.");
     part("events").replaceChildren(...ledgerPart(checked));
     part("ledger").hidden = false;
   } catch (error) {
@@ -147,7 +173,5 @@ if (chooser) {
   accept(part("compare"), part("compare"), compare);
   announce("verdict", "busy", "Ready.", "The certificate stays on this computer, and nothing in it is run.");
 } else {
-  accept(document.documentElement, part("compare"), compare);
-  announce("verdict", "busy", "Checking");
   checkThisPage().catch(announceFailure);
 }

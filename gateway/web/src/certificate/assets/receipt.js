@@ -10,12 +10,13 @@ import { Invalid, Reader, Unchecked, decodeText, demand, joined, same, tagged } 
 /** @typedef {ReturnType<typeof readSection>} Section */
 /** @typedef {ReturnType<typeof readHead>} Head */
 /** @typedef {ReturnType<typeof readContext>} Context */
+/** @typedef {ReturnType<typeof blocks>} Blocks */
 
 /** Several times what the command writes, so that a certificate may also come in UTF-16. */
 const CERTIFICATE_BYTES_MAX = 64 << 20;
 
 /**
- * The receipt and the context in a certificate's file. The file is searched as text, and never given to an HTML parser.
+ * The blocks of data in a certificate's file. The file is searched as text, and never given to an HTML parser.
  * @param {Blob} file
  */
 export async function blocksOfFile(file) {
@@ -34,7 +35,7 @@ export async function blocksOfFile(file) {
 
 /** @param {(name: string) => string[]} find The Base64 of every block with this name. */
 export function blocks(find) {
-  const [receipt, context] = ["receipt", "context"].map((name) => {
+  const block = (/** @type {string} */ name) => {
     const found = find(name);
     demand(found.length === 1, `it has ${found.length === 0 ? "no" : "more than one"} ${name}`);
     try {
@@ -43,8 +44,8 @@ export function blocks(find) {
     } catch {
       throw new Invalid(`its ${name} is damaged`);
     }
-  });
-  return { receipt, context };
+  };
+  return { receipt: block("receipt"), context: block("context"), schemas: find("schemas").length > 0 ? block("schemas") : null };
 }
 
 /** @param {Bytes} bytes */
@@ -85,8 +86,8 @@ export async function readFrames(receipt) {
 export function readHead(data) {
   const network = data.hash();
   data.list(() => readCertified(data)); // The system ledger's steps.
-  readCertified(data); // The topic's creation.
-  const head = { network, changes: data.trailing(() => readChange(data)), cards: data.trailing(() => readCard(data)) };
+  const created = readCertified(data);
+  const head = { network, created, changes: data.trailing(() => readChange(data)), cards: data.trailing(() => readCard(data)) };
   data.finish();
   return head;
 }

@@ -1,73 +1,73 @@
-// Displays what was checked. Others' text only ever becomes a text node.
+// Displays what was checked.
 //
 // `signedPart` has the words and the markup of `signed.rs`, which writes the same for readers without scripts. Change both together.
 
-import { decodeText, hex } from "./wire.js";
+import { element, saveButton, visible } from "./elements.js";
+import { recordsPart } from "./records.js";
+import { registryFor } from "./schemas.js";
+import { inOrder } from "./times.js";
+import { joined, utf8 } from "./wire.js";
 
 /** @import { Batch, Checked } from "./check.js" */
-/** @import { KafkaRecord, Manifest } from "./content.js" */
+/** @import { Manifest } from "./content.js" */
+/** @import { Child } from "./elements.js" */
+/** @import { Registry } from "./reading/registry.js" */
+/** @import { Room } from "./records.js" */
 /** @import { Party } from "./roots.js" */
-/** @import { Bytes } from "./wire.js" */
-
-/** @typedef {Node | string | false | null} Child */
-/** @typedef {{ records: number, headers: number, characters: number, lines: number }} Room */
-/** @typedef {{ marked: Room, others: Room }} Rooms */
-
-/** @type {Rooms} What fits on a sheet. */
-export const BRIEF = {
-  marked: { records: 10, headers: 4, characters: 600, lines: 8 },
-  others: { records: 2, headers: 0, characters: 80, lines: 1 },
-};
-const WHOLE = { records: Infinity, headers: Infinity, characters: Infinity, lines: Infinity };
-/** @type {Rooms} */
-export const FULL = { marked: WHOLE, others: WHOLE };
-
-const BINARY = /[^\P{Cc}\t\n\r]/u;
-/** Characters that are invisible, or reorder the text around them. */
-const HIDDEN = /[^\P{Cc}\t\n]|[\u00ad\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u2069\ufeff]/gu;
-
-/**
- * @param {string} selector A tag's name, and its classes after dots.
- * @param {(Child | Child[])[]} children
- */
-export function element(selector, ...children) {
-  const [name, ...classes] = selector.split(".");
-  const made = document.createElement(name);
-  made.classList.add(...classes);
-  for (const child of children.flat()) if (child) made.append(child);
-  return made;
-}
-
-/** @param {string} text */
-export function visible(text) {
-  const code = (/** @type {string} */ it) => `[U+${it.charCodeAt(0).toString(16).toUpperCase().padStart(4, "0")}]`;
-  return element("bdi", text.replaceAll("\r\n", "\n").replace(HIDDEN, code));
-}
+/** @import { Certificate } from "./schemas.js" */
 
 /**
  * Who signed, and for what.
- * @param {Checked} checked
- * @param {Rooms} rooms
+ * @param {Certificate} certificate
+ * @param {Room} room
  */
-export function signedPart({ parties, batches, marks }, rooms) {
-  const batchPart = (/** @type {Batch} */ batch) => {
-    const isMarked = (/** @type {KafkaRecord} */ { offset }) =>
-      marks.length === 0 ||
-      marks.some(({ partition, first, last }) => [null, batch.ledger.partition].includes(partition) && first <= offset && offset <= last);
-    return element(
+export function signedPart(certificate, room) {
+  const { parties, batches, marks, schemas } = certificate;
+  /** @type {Map<string, Registry>} A sender's batches share one, so that each schema is parsed once. */
+  const registries = new Map();
+  const registryOf = (/** @type {Batch} */ batch) => {
+    const registry = registries.get(batch.sender) ?? registryFor(certificate, batch);
+    registries.set(batch.sender, registry);
+    return registry;
+  };
+  const batchPart = (/** @type {Batch} */ batch) =>
+    element(
       "article",
       element("ul.statements", statements(batch).map(([tone, sentence]) => element(`li.${tone}`, sentence))),
       batch.file && filePart(batch.file),
-      batch.records && recordsPart(batch.records, isMarked, rooms),
+      batch.records && recordsPart(batch, marks, registryOf(batch), room),
     );
-  };
   return [
     element("h2", "Who"),
     element("div.parties", parties.map((party) => partyPart(party, batches))),
     element("p.note", "Anybody can claim a name. Compare each fingerprint with the one in your contract."),
     element("h2", "What"),
     ...batches.map(batchPart),
+    ...[...new Set(schemas.map(({ org }) => org))].map((org) => schemasPart(org, schemas.filter((schema) => schema.org === org))),
   ];
+}
+
+/**
+ * Whether an organisation has signed for all of a batch as it is shown, or for the whole of its file.
+ * @param {Batch} batch
+ * @param {string} org
+ */
+export function hasSignedForAll(batch, org) {
+  const hasRead = batch.leavesOf("checked").some(({ signer }) => signer.org === org);
+  return batch.receivers().includes(org) && receiverStatement(batch, org, hasRead)[0] === "good";
+}
+
+/** @param {Batch} batch */
+export function isAborted(batch) {
+  return batch.leavesOf("expired").length > 0 || batch.leavesOf("marker").some((it) => it.isRejected || !("commits" in it.entry && it.entry.commits));
+}
+
+/** @type {(org: string, schemas: Certificate["schemas"]) => HTMLElement} */
+function schemasPart(org, schemas) {
+  const lines = joined(schemas.flatMap(({ bytes }) => [bytes, utf8("\n")]));
+  const ids = schemas.map(({ stored }) => stored.id).join(", ");
+  const sentence = `This file carries ${schemas.length === 1 ? "schema" : "schemas"} ${ids}, which ${org} signed for this topic.`;
+  return element("p.note.schemas", sentence, saveButton("Save the schemas", "schemas.jsonl", lines));
 }
 
 /**
@@ -112,16 +112,15 @@ function statements(batch) {
   }
   if (batch.receivers().length === 0) all.push(["caution", "No receiver has signed here. This shows sending only."]);
 
-  const ends = [...batch.leavesOf("marker"), ...batch.leavesOf("expired")];
-  if (ends.some(({ entry, isRejected }) => entry.kind !== "marker" || !entry.commits || isRejected)) {
+  if (isAborted(batch)) {
     all.push(["caution", "The batch is part of a transaction that was ABORTED, so applications should ignore it."]);
-  } else if (ends.length > 0) {
+  } else if (batch.leavesOf("marker").length > 0) {
     all.push(["good", `${sender} signed that the batch's transaction is committed.`]);
   } else if (send.txn !== null) {
     all.push(["caution", "The batch is part of a transaction whose commit is not shown. It may have been aborted."]);
   }
   if (batch.unreadable !== null) {
-    all.push(["caution", `The content matches, but cannot be displayed: ${batch.unreadable}. The command displays it.`]);
+    all.push(["caution", `The content in this file is what was signed, but this page cannot display it: ${batch.unreadable}. The command does.`]);
   }
   return all;
 }
@@ -166,63 +165,6 @@ function filePart({ name, size, sha256, metadata }) {
 }
 
 /**
- * @param {KafkaRecord[]} records
- * @param {(record: KafkaRecord) => boolean} isMarked
- * @param {Rooms} rooms
- */
-function recordsPart(records, isMarked, rooms) {
-  const counts = { marked: 0, others: 0 };
-  const rows = records.flatMap((record) => {
-    const kind = isMarked(record) ? "marked" : "others";
-    return ++counts[kind] <= rooms[kind].records ? [recordRow(record, kind, rooms[kind])] : [];
-  });
-  const head = element("tr", ["Record", "Key", "Content"].map((title) => element("th", title)));
-  return element(
-    "div",
-    element("table.records", element("thead", head), element("tbody", rows)),
-    rows.length < records.length && element("p.note.more", `The batch has ${more(records.length - rows.length, "record")}.`),
-  );
-}
-
-/** @type {(record: KafkaRecord, kind: keyof Rooms, room: Room) => HTMLElement} */
-function recordRow({ key, value, headers }, kind, room) {
-  const short = room === WHOLE ? room : BRIEF.others;
-  const header = (/** @type {KafkaRecord["headers"][number]} */ [name, value]) =>
-    element("p", element("span.note", "Header "), bytesPart(name, short), ": ", bytesPart(value, short));
-  return element(
-    `tr.${kind}`,
-    element("th", kind === "marked" ? "In question" : "Same batch"),
-    element("td", bytesPart(key, short)),
-    element(
-      "td",
-      element("p", bytesPart(value, room)),
-      headers.slice(0, room.headers).map(header),
-      headers.length > room.headers && element("p.note.more", more(headers.length - room.headers, "header")),
-    ),
-  );
-}
-
-/**
- * Text as it is, and anything else in hexadecimal.
- * @param {Bytes | null} bytes
- * @param {Room} room
- */
-function bytesPart(bytes, { characters, lines }) {
-  if (!bytes?.length) return element("span.note", bytes ? "empty" : "none");
-  const text = decodeText(bytes);
-  const isText = text !== null && !BINARY.test(text);
-  const whole = isText ? text : hex(bytes.subarray(0, characters));
-  const start = characters === Infinity ? whole : Array.from(whole.slice(0, 2 * characters)).slice(0, characters).join("");
-  const shown = start.split("\n").slice(0, lines).join("\n");
-  return element(
-    "span",
-    !isText && element("span.note", "binary "),
-    element("span.bytes", visible(shown)),
-    shown.length < (isText ? text.length : 2 * bytes.length) && element("span.note.more", ` (the start of ${bytes.length} bytes)`),
-  );
-}
-
-/**
  * What the receipt says of offsets, times and witnesses, for the separate checker. None of that is checked.
  * @param {Checked} checked
  */
@@ -238,18 +180,9 @@ export function ledgerPart({ batches }) {
       "table.times",
       element(
         "tbody",
-        [...leaves].sort((left, right) => Number(left.timeMs - right.timeMs)).map((it) => row(it.timeMs, `${it.signer.org} ${it.deed}.`)),
+        inOrder([...leaves]).map(({ leaf, timeMs }) => row(timeMs, `${leaf.signer.org} ${leaf.deed}.`)),
         countersignatures.map(({ org, timeMs }) => row(timeMs, `${org} witnessed this.`)),
       ),
     ),
   ]);
-}
-
-/**
- * `1 more record`, `1,204 more records`.
- * @param {number} count
- * @param {string} noun
- */
-function more(count, noun) {
-  return `${count.toLocaleString("en-GB")} more ${noun}${count === 1 ? "" : "s"}`;
 }
