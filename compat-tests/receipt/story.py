@@ -96,7 +96,7 @@ class Story:
         signed_later = [] if ("disputed", org) in self.events else ["received", "checked", "rechecked"]
         proved_by = {"retrieved": ["failed-check", *signed_later], "received": ["checked", "rechecked"]}.get(level, [])
         preceded_by = ["retrieved"] if level == "received" else []
-        if level in ("checked", "rechecked", "committed", "disputed"):
+        if level in ("checked", "rechecked", "itemised", "re-itemised", "committed", "disputed"):
             preceded_by = ["retrieved", "received"]
         if level in ("destroyed", "kept") and ("rewritten", self.sender) not in self.events:
             preceded_by = ["retrieved", "received", "checked"]

@@ -87,15 +87,16 @@ pub fn from_hex(digits: &str) -> Vec<u8> {
 pub fn check_in(browser: &Browser, checker: &Path) {
     let older = Signed::of("roots");
     let newer = Signed::of("two-signatures");
+    let single = Signed::of("record-roots");
     let mut said = String::new();
-    for signed in [&older, &newer] {
+    for signed in [&older, &newer, &single] {
         for name in signed.names("valid.") {
             signed.certificate(&name);
             open(browser, &signed.path("page.html"));
             let shown = verdict(browser);
             assert!(shown.contains("are genuine") && !shown.contains(REPLACED), "{name}: {shown}");
             assert!(
-                !shown.contains(GOOD) || signed.vectors == newer.vectors,
+                !shown.contains(GOOD) || signed.vectors != older.vectors,
                 "{name} has no receiver's signature for content"
             );
             said += &shown;
@@ -105,6 +106,7 @@ pub fn check_in(browser: &Browser, checker: &Path) {
         "under older rules, and only for offsets",
         "as it was first sent",
         "do not prove that all of exactly this arrived",
+        "of which this file discloses nothing",
     ] {
         assert!(said.contains(text), "{text}");
     }
@@ -115,6 +117,14 @@ pub fn check_in(browser: &Browser, checker: &Path) {
         (&older, "valid.certified-key.v2", "key.invented-in-a-step", "a root has certified"),
         (&older, "valid.certified-key.v2", "key.invented-root", "a root has certified"),
         (&newer, "valid.first-history.v3", "commitment.", "for this content"),
+        (&single, "valid.one-record.v4", "records.", "records"),
+        (
+            &single,
+            "valid.one-record.v4",
+            "records.only-the-sender",
+            "does not show that globex signed for these records",
+        ),
+        (&single, "valid.one-record.v4", "malformed.", "unknown tag 2"),
     ] {
         let page = signed.certificate(valid);
         for name in signed.names(forged) {
@@ -174,9 +184,18 @@ fn every_verifier_takes_a_certificate_from_0_4() {
 #[ignore = "needs Node.js"]
 fn the_checkers_own_tests_pass() {
     command::require(&["node", "--version"], "Node.js");
-    let signed = Signed::of("two-signatures");
-    signed.certificate("valid.signed-for.v3");
-    let mut node = Command::new("node");
-    node.args(["--test", concat!(env!("CARGO_MANIFEST_DIR"), "/certificate/*.test.mjs")]);
-    command::run(node.env("CERTIFICATE", signed.path("page.html")), b"", LIMIT).expect_success("the checker's tests");
+    for (network, vector, tests) in
+        [("two-signatures", "valid.signed-for.v3", "."), ("record-roots", "valid.one-record.v4", "no changed byte")]
+    {
+        let signed = Signed::of(network);
+        signed.certificate(vector);
+        let mut node = Command::new("node");
+        node.args([
+            "--test",
+            "--test-name-pattern",
+            tests,
+            concat!(env!("CARGO_MANIFEST_DIR"), "/certificate/*.test.mjs"),
+        ]);
+        command::run(node.env("CERTIFICATE", signed.path("page.html")), b"", LIMIT).expect_success(vector);
+    }
 }

@@ -98,6 +98,11 @@ impl Batch {
         self.story.receivers().chain(self.story.checked_by()).collect()
     }
 
+    /// Whether the batch is sealed, and nothing that a receiver has signed shows that it could read it.
+    pub fn is_ciphertext_to(&self, receiver: &OrgId) -> bool {
+        self.story.is_sealed() && !self.story.has_read(receiver)
+    }
+
     pub fn shows(&self, level: Level) -> bool {
         self.story.events.iter().any(|event| event.level == level)
     }

@@ -24,6 +24,7 @@ const MODULES: &[&str] = &[
     include_str!("assets/zstd.js"),
     include_str!("assets/codecs.js"),
     include_str!("assets/content.js"),
+    include_str!("assets/chosen.js"),
     include_str!("assets/check.js"),
     include_str!("assets/reading/text.js"),
     include_str!("assets/reading/numbers.js"),

@@ -89,7 +89,7 @@ pub enum CertificateError {
     )]
     TooLarge,
     /// The receipt is in the text format, format 1.
-    #[error("a certificate needs a receipt of format 2 or 3: export it again, without `--format 1`")]
+    #[error("a certificate needs a receipt of format 2 or later: export it again, without `--format 1`")]
     InText,
     /// The receipt lacks a root's signature for a key, so a browser could not trace that key to its root.
     #[error("a certificate needs the roots' signatures for all keys, which receipts have from rules 0.3 on")]

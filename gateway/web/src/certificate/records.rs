@@ -6,6 +6,8 @@ use waybill_types::plural::count;
 
 pub(super) fn part(batch: &Batch) -> Markup {
     let left_out = batch.marked.len() - batch.rows.len();
+    let disclosed = batch.marked.len() + batch.others;
+    let undisclosed = batch.story.chosen_from.map_or(0, |all| (all as usize).saturating_sub(disclosed));
     html! {
         div {
             @for row in &batch.rows { (record(row)) }
@@ -14,6 +16,9 @@ pub(super) fn part(batch: &Batch) -> Markup {
                 p.neighbours {
                     "This file also contains " (count(batch.others, "other record")) " of the same batch, open to anybody who has it."
                 }
+            }
+            @if undisclosed > 0 {
+                p.note { "This was sent together with " (count(undisclosed, "other record")) ", of which this file discloses nothing." }
             }
         }
     }

@@ -77,8 +77,7 @@ pub(super) fn visible(text: &str) -> Markup {
 
 /// Whether an organisation has signed for all of a batch as it is shown, or for the whole of its file.
 pub(super) fn has_signed_for_all(batch: &Batch, org: &OrgId) -> bool {
-    let has_read = batch.story.checked_by().any(|checker| checker == org);
-    batch.receivers().contains(org) && matches!(receiver_statement(batch, org, has_read), Good(_))
+    batch.receivers().contains(org) && matches!(receiver_statement(batch, org), Good(_))
 }
 
 pub(super) fn is_aborted(batch: &Batch) -> bool {
@@ -122,14 +121,14 @@ fn statements(batch: &Batch) -> Vec<Statement> {
     let owner = &story.owner;
     let mut all =
         vec![Good(format!("{sender} signed that it sent {what} on the topic {topic}, which belongs to {owner}."))];
-    if matches!(story.content, Some(Content::Rewritten(_))) {
+    // Every party has signed for chosen records themselves, so it does not matter what became of their neighbours.
+    if matches!(story.content, Some(Content::Rewritten(_))) && story.chosen_from.is_none() {
         all.push(Caution(format!("{sender} has since removed records from the batch, and signed what is left.")));
     }
 
     for org in batch.receivers() {
-        let has_read = story.has_read(org);
-        all.push(receiver_statement(batch, org, has_read));
-        if story.is_sealed() && !has_read {
+        all.push(receiver_statement(batch, org));
+        if batch.is_ciphertext_to(org) {
             all.push(Caution(format!(
                 "The batch was encrypted. {org} signed only for the ciphertext, which does not show that it could read it."
             )));
@@ -153,7 +152,8 @@ fn statements(batch: &Batch) -> Vec<Statement> {
     all
 }
 
-fn receiver_statement(batch: &Batch, org: &OrgId, has_read: bool) -> Statement {
+fn receiver_statement(batch: &Batch, org: &OrgId) -> Statement {
+    let has_read = batch.story.has_read(org);
     let alone = format!("That rests on its key and that of {} alone.", batch.sent().org);
     let is_rewritten = matches!(batch.story.content, Some(Content::Rewritten(_)));
     let is_manifest = matches!(&batch.sent().leaf.entry, LedgerEntry::Send(send) if send.is_manifest());

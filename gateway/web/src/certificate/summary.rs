@@ -47,7 +47,7 @@ pub(super) fn part(batches: &[Batch], parties: &[&Party]) -> Markup {
         all if all == batches.len() => ", in a transaction that was ABORTED",
         _ => ", partly in a transaction that was ABORTED",
     };
-    let is_encrypted = batches.iter().any(|batch| batch.story.is_sealed() && batch.story.file().is_none());
+    let is_encrypted = batches.iter().any(|batch| receivers.iter().any(|org| batch.is_ciphertext_to(org)));
     let what = subject(batches);
     let sent = html! { (senders) " sent " (what) " " (when) (aborted) };
     html! {

@@ -70,9 +70,10 @@ pub(super) fn with_content(visit: &Visit) -> Markup {
 fn record_links(visit: &Visit, topic: TopicId) -> Markup {
     let link = |parameters: &[(&str, &str)]| visit.query.link_with(CONTENT, parameters);
     let warning = "Anybody who has the file can read what it shows, and erasure does not affect it.";
-    let batch = visit.query.number("partition").ok().zip(visit.query.number("offset").ok()).map(|(partition, offset)| {
-        visit.ledgers().consensus.global().sent_at(LedgerId::new(topic, partition), offset)
-    });
+    let batch =
+        visit.query.number("partition").ok().zip(visit.query.number("offset").ok()).map(|(partition, offset)| {
+            visit.ledgers().consensus.global().sent_at(LedgerId::new(topic, partition), offset)
+        });
     let others = match batch.transpose() {
         Ok(batch) => batch.flatten().map(|batch| batch.send.record_count - 1),
         Err(error) => return html! { p.bad { "The ledger cannot be read: " (text(error)) "." } },
@@ -105,7 +106,8 @@ pub(crate) async fn download(broker: &Broker, viewer: &Viewer, query: &Fields) -
     let partition: u32 = query.number("partition")?;
     let offset: Offset = query.number("offset")?;
     let extent = if query.text(ALONE.0) == ALONE.1 { Extent::Exact } else { Extent::WholeBatches };
-    let bytes = export_own_record(broker, session, topic, partition, offset, extent).await.map_err(files::unavailable)?;
+    let bytes =
+        export_own_record(broker, session, topic, partition, offset, extent).await.map_err(files::unavailable)?;
     // This is safe in a header, since a topic's name has only letters, digits and `._-`.
     let stem = format!("{}-{partition}-{offset}", named.name);
     let mark = Mark { partition: Some(partition), first: offset, last: offset };

@@ -9,7 +9,8 @@
 use super::Event;
 use waybill_ledger::evidence::Level;
 use waybill_ledger::evidence::Level::{
-    Checked, Committed, Destroyed, Disputed, FailedCheck, Kept, Received, Rechecked, Retrieved, Rewritten, Sent,
+    Checked, Committed, Destroyed, Disputed, FailedCheck, Itemised, Kept, ReItemised, Received, Rechecked, Retrieved,
+    Rewritten, Sent,
 };
 
 /// What the ledger has recorded of one organisation and one batch.
@@ -30,7 +31,7 @@ impl<F: Fn(Level) -> Option<u64>> Recorded<F> {
             Retrieved if self.is_disputed => (&[FailedCheck], &[]),
             Retrieved => (&[FailedCheck, Received, Checked, Rechecked], &[]),
             Received => (&[Checked, Rechecked], &[Retrieved]),
-            Checked | Rechecked | Committed | Disputed => (&[], &[Retrieved, Received]),
+            Checked | Rechecked | Itemised | ReItemised | Committed | Disputed => (&[], &[Retrieved, Received]),
             Destroyed | Kept if !self.is_rewritten => (&[], &[Retrieved, Received, Checked]),
             _ => (&[], &[]),
         };

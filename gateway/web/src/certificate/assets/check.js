@@ -3,14 +3,15 @@
 //   root -> node's key -> envelope -> Send -> commitment -> batch
 //   root -> node's key -> envelope -> Receive -> Merkle root -> the same commitment
 
+import { checkChosen } from "./chosen.js";
 import { RecordReader, commitmentOf, readManifest } from "./content.js";
-import { readContext, readFrames, readHead, readOpening, readSection } from "./receipt.js";
+import { readContext, readDisclosure, readFrames, readHead, readSection } from "./receipt.js";
 import { Keyring } from "./roots.js";
 import { Invalid, Reader, Unchecked, bigEndian, demand, joined, merkleRoot, same, tagged, utf8 } from "./wire.js";
 
 /** @import { KafkaRecord, Manifest } from "./content.js" */
 /** @import { Offsets, Send } from "./entries.js" */
-/** @import { Context, Extract, Opening, Section } from "./receipt.js" */
+/** @import { Chosen, Context, Extract, Opening, Section } from "./receipt.js" */
 /** @import { Signer } from "./roots.js" */
 /** @import { Bytes } from "./wire.js" */
 
@@ -34,6 +35,8 @@ export class Batch {
   commitment = null;
   /** @type {KafkaRecord[] | null} */
   records = null;
+  /** @type {number | null} How many records the batch has, if the receipt has only some of them. */
+  chosenFrom = null;
   /** @type {Manifest | null} */
   file = null;
   /** @type {string | null} Why content that matches its commitment cannot be displayed. */
@@ -78,16 +81,12 @@ export class Batch {
 
   /**
    * The commitment is checked first, so that nothing is decompressed that no sender has signed.
-   * @param {NonNullable<Opening>} opening
+   * @param {Opening} opening
    * @param {RecordReader} reader
    */
   async open(opening, reader) {
-    const commitment = await commitmentOf(opening);
-    const rewrites = [...this.leaves].flatMap(({ entry }) => (entry.kind === "rewrite" && !this.send.piece ? entry.batches : []));
-    const own = rewrites.filter(({ range }) => range.first === this.first && range.last === this.last);
-    const isSigned = [this.send.commitment, ...own.map(({ after }) => after)].some((signed) => same(signed, commitment));
-    demand(isSigned && this.send.isSealed === (opening.dataKey !== null), `its content is not what ${this.sender} signed`);
-    this.commitment = commitment;
+    demand(this.send.isSealed === (opening.dataKey !== null), `its content is not what ${this.sender} signed`);
+    this.#acceptCommitment(await commitmentOf(opening));
     try {
       const records = await reader.read(opening.batch, this);
       if (this.send.piece === "manifest") this.file = readManifest(records);
@@ -96,6 +95,35 @@ export class Batch {
       if (!(error instanceof Unchecked)) throw error;
       this.unreadable = error.message;
     }
+  }
+
+  /**
+   * @param {Chosen} chosen
+   * @param {RecordReader} reader
+   */
+  async choose(chosen, reader) {
+    reader.admit(chosen);
+    this.#acceptCommitment(chosen.commitment);
+    this.records = await checkChosen(chosen, this);
+    this.chosenFrom = chosen.count;
+  }
+
+  /** @param {Bytes} commitment It must be that of the batch as it was sent, or as its sender has rewritten it. */
+  #acceptCommitment(commitment) {
+    const rewrites = [...this.leaves].flatMap(({ entry }) => (entry.kind === "rewrite" && !this.send.piece ? entry.batches : []));
+    const own = rewrites.filter(({ range }) => range.first === this.first && range.last === this.last);
+    const isSigned = [this.send.commitment, ...own.map(({ after }) => after)].some((signed) => same(signed, commitment));
+    demand(isSigned, `its content is not what ${this.sender} signed`);
+    this.commitment = commitment;
+  }
+
+  /**
+   * The batch's sender and offsets with one of its commitments, which is how a root names a batch.
+   * @param {Bytes} commitment
+   */
+  encodedWith(commitment) {
+    const sender = utf8(this.sender);
+    return joined([bigEndian(sender.length, 4), sender, bigEndian(this.first, 8), bigEndian(this.last, 8), commitment]);
   }
 
   /** @param {Leaf["entry"]["kind"]} kind */
@@ -108,15 +136,24 @@ export class Batch {
     return [...new Set([...this.leavesOf("receive"), ...this.leavesOf("checked")].map(({ signer }) => signer.org))].sort();
   }
 
+  /**
+   * Whether a receiver has signed something that needs the plain content: the check of a file, or a root over the records.
+   * @param {string} org
+   */
+  hasRead(org) {
+    return this.chosenFrom !== null || this.leavesOf("checked").some(({ signer }) => signer.org === org);
+  }
+
   isRewritten() {
     return this.commitment !== null && !same(this.commitment, this.send.commitment);
   }
 
   /**
-   * What a receiver has signed for: the bytes that are shown, the batch before or after another rewrite, or only offsets.
+   * What a receiver has signed for: the records or the bytes that are shown, the batch before or after another rewrite, or only offsets.
    * @param {string} org
    */
   signedFor(org) {
+    if (this.chosenFrom !== null) return "records";
     const signed = [...this.received].filter(([{ signer }]) => signer.org === org).map(([, commitment]) => commitment);
     if (signed.some((commitment) => same(commitment, this.commitment ?? this.send.commitment))) return "shown";
     if (signed.some((commitment) => same(commitment, this.send.commitment))) return "original";
@@ -134,7 +171,7 @@ export async function check(blocks, context = readContext(blocks.context)) {
     throw new Unchecked("browsers check signatures only in a saved file or over HTTPS. Save this page, and open the file");
   }
   demand(context.marks.length <= MARKS_MAX, "it marks more records than a certificate can");
-  const { frames, hasContent } = await readFrames(blocks.receipt);
+  const { frames, format } = await readFrames(blocks.receipt);
   frames.reverse();
   const nextFrame = () => frames.pop() ?? new Reader(new Uint8Array(0));
   const head = readHead(nextFrame());
@@ -151,8 +188,9 @@ export async function check(blocks, context = readContext(blocks.context)) {
     const leaves = await signedLeaves(section.extracts, ledger, keyring);
     for (const batch of await batchesOf(section, ledger, leaves)) {
       if (batches.push(batch) > BATCHES_MAX) throw new Unchecked("it has more batches than a certificate can");
-      const opening = hasContent ? readOpening(nextFrame()) : null;
-      if (opening) await batch.open(opening, reader);
+      const disclosure = format >= 3 ? readDisclosure(nextFrame(), format) : null;
+      if (disclosure?.opening) await batch.open(disclosure.opening, reader);
+      if (disclosure?.chosen) await batch.choose(disclosure.chosen, reader);
     }
   } while (frames.length > 0);
 
@@ -222,8 +260,7 @@ async function batchesOf({ claims, inclusions, countersignatures }, ledger, leav
       demand(batch && signed.revision > 0 === (rewritten !== null), otherContent);
       const commitment = rewritten ?? batch.send.commitment;
       batch.received.set(leaf, commitment);
-      const sender = utf8(batch.sender);
-      return { place, leaf: joined([bigEndian(sender.length, 4), sender, bigEndian(first, 8), bigEndian(batch.last, 8), commitment]) };
+      return { place, leaf: batch.encodedWith(commitment) };
     });
     demand(same(await merkleRoot(treeLeaves, signed.count, inclusion.path), signed.root), otherContent);
   }

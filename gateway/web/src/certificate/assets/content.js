@@ -4,7 +4,7 @@ import { unpack } from "./codecs.js";
 import { PLAIN_BYTES_MAX, TooLarge } from "./output.js";
 import { Invalid, Reader, Unchecked, bigEndian, decodeText, demand, joined, tagged } from "./wire.js";
 
-/** @import { Opening } from "./receipt.js" */
+/** @import { Chosen, Opening } from "./receipt.js" */
 /** @import { Bytes } from "./wire.js" */
 
 /** @typedef {{ offset: bigint, key: Bytes | null, value: Bytes | null, headers: [Bytes | null, Bytes | null][] }} KafkaRecord */
@@ -15,7 +15,7 @@ const ITEMS_MAX = 100_000;
 
 /**
  * A sealed batch is encrypted again for this.
- * @param {NonNullable<Opening>} opening
+ * @param {Opening} opening
  */
 export async function commitmentOf({ salt, dataKey, batch }) {
   let payload = batch;
@@ -59,6 +59,14 @@ export class RecordReader {
     const ascend = records.every(({ offset }, index) => first <= offset && offset < (records[index + 1]?.offset ?? last + 1n));
     demand(ascend, "its records are out of order");
     return records;
+  }
+
+  /**
+   * Counts records that were chosen from a batch, and need no decompression.
+   * @param {Chosen} chosen
+   */
+  admit({ records }) {
+    this.#counted(records.reduce((items, { parts }) => items + 1 + parts.headers.length, 0));
   }
 
   /** @param {number} count */

@@ -19,7 +19,8 @@ import { Invalid } from "./wire.js";
 /** @typedef {{ kind: "rewrite", batches: { range: Offsets, after: Bytes }[] }} Rewrite */
 /** @typedef {{ kind: "marker", txn: string, commits: boolean }} Marker */
 /** @typedef {{ kind: "checked", range: Offsets }} FilesChecked */
-/** @typedef {Send | Receive | Rewrite | Marker | FilesChecked | { kind: "expired" | "other" }} Entry */
+/** @typedef {{ kind: "roots", digests: Bytes[] }} RecordRoots */
+/** @typedef {Send | Receive | Rewrite | Marker | FilesChecked | RecordRoots | { kind: "expired" | "other" }} Entry */
 
 const SEALED = 1 << 14;
 const SYSTEM_LEDGER = "waybill-system\0\0\0\0\0\0";
@@ -50,6 +51,7 @@ const ENTRIES = {
   42: ["checked the whole file", (data) => ({ kind: "checked", range: data.range() })],
   44: ["received it", (data) => readReceive(data, true)],
   45: ["received it again, after records were removed", (data) => readReceive(data, true)],
+  46: ["signed for each of its records", readRecordRoots],
 };
 
 /**
@@ -111,6 +113,12 @@ function readReceive(data, hasRoot) {
   const range = data.range();
   data.hash(); // The digest of the salts.
   return { kind: "receive", range, batches: hasRoot ? { revision: data.u32(), count: data.u32(), root: data.hash() } : null };
+}
+
+/** @type {(data: Reader) => RecordRoots} */
+function readRecordRoots(data) {
+  data.take(16 + 4); // Offsets and revision. Each digest names its own batch and payload.
+  return { kind: "roots", digests: data.list(() => data.hash()) };
 }
 
 /** @type {(data: Reader) => Rewrite} */

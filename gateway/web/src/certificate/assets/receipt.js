@@ -7,6 +7,7 @@ import { Invalid, Reader, Unchecked, decodeText, demand, joined, same, tagged } 
 
 /** @typedef {ReturnType<typeof readExtract>} Extract */
 /** @typedef {ReturnType<typeof readOpening>} Opening */
+/** @typedef {ReturnType<typeof readChosen>} Chosen */
 /** @typedef {ReturnType<typeof readSection>} Section */
 /** @typedef {ReturnType<typeof readHead>} Head */
 /** @typedef {ReturnType<typeof readContext>} Context */
@@ -62,12 +63,12 @@ export function readContext(bytes) {
 }
 
 /**
- * The bodies of the frames of format 2 or 3, without the empty one at the end.
+ * The bodies of the frames of format 2, 3 or 4, without the empty one at the end.
  * @param {Bytes} receipt
  */
 export async function readFrames(receipt) {
   const data = new Reader(receipt);
-  const format = /^waybill-receipt@v([23])\n$/.exec(decodeText(data.take(19)) ?? "");
+  const format = /^waybill-receipt@v([234])\n$/.exec(decodeText(data.take(19)) ?? "");
   demand(format, "its receipt is of an unknown format");
   const frames = [];
   let checksum = new Uint8Array(8);
@@ -79,7 +80,7 @@ export async function readFrames(receipt) {
     frames.push(new Reader(body));
   }
   data.finish();
-  return { frames, hasContent: format[1] === "3" };
+  return { frames, format: Number(format[1]) };
 }
 
 /** @param {Reader} data */
@@ -112,19 +113,40 @@ export function readSection(data) {
 }
 
 /**
- * Null for a batch that is left out.
+ * What a receipt with content shows of one batch: nothing, all of it or, from format 4 on, some of its records.
  * @param {Reader} data
+ * @param {number} format
  */
-export function readOpening(data) {
-  const opening = data.bool()
-    ? {
-        salt: data.hash(),
-        dataKey: data.bool() ? data.take(32) : null,
-        batch: joined([data.blob(), new Uint8Array(data.u16()).fill(0x20), data.take(1)]),
-      }
-    : null;
+export function readDisclosure(data, format) {
+  const [nothing, batch, records] = [0, 1, 2];
+  const kind = format >= 4 ? data.tag(nothing, batch, records) : data.tag(nothing, batch);
+  const disclosure = { opening: kind === batch ? readOpening(data) : null, chosen: kind === records ? readChosen(data) : null };
   data.finish();
-  return opening;
+  return disclosure;
+}
+
+/** @param {Reader} data */
+function readOpening(data) {
+  return {
+    salt: data.hash(),
+    dataKey: data.bool() ? data.take(32) : null,
+    batch: joined([data.blob(), new Uint8Array(data.u16()).fill(0x20), data.take(1)]),
+  };
+}
+
+/** @param {Reader} data */
+function readChosen(data) {
+  const part = () => (data.bool() ? data.blob() : null);
+  const readRecord = () => {
+    const place = data.u32();
+    const start = data.position;
+    data.hash(); // Salt.
+    const offsetDelta = data.i64();
+    data.i64(); // Timestamp.
+    const parts = { key: part(), value: part(), headers: data.list(() => /** @type {[Bytes, Bytes | null]} */ ([data.blob(), part()])) };
+    return { place, leaf: data.since(start), offsetDelta, parts };
+  };
+  return { commitment: data.hash(), count: data.u32(), records: data.list(readRecord), path: data.list(() => data.hash()) };
 }
 
 /** @param {Reader} data */

@@ -88,6 +88,7 @@ export function recordsPart(batch, marks, registry, room) {
 
   const printed = shown([...marked], "marked", room);
   const leftOut = marked.size - printed.length;
+  const undisclosed = (batch.chosenFrom ?? 0) - marked.size - others.length;
   const neighbours = element("div");
   neighbours.append(button("Show the other records", () => neighbours.replaceWith(element("div", shown(others, "others", new Room(Infinity))))));
   return element(
@@ -98,6 +99,7 @@ export function recordsPart(batch, marks, registry, room) {
       element("p.neighbours", `This file also contains ${counted(others.length, "other record")} of the same batch, open to anybody who has it.`),
       neighbours,
     ],
+    undisclosed > 0 && element("p.note", `This was sent together with ${counted(undisclosed, "other record")}, of which this file discloses nothing.`),
   );
 }
 

@@ -31,7 +31,7 @@ export function summaryPart(certificate) {
   /** @type {(Child | Child[])[]} */
   let sentence = [senders, " sent ", what, " ", when, aborted];
   if (receivers.length > 0) {
-    const isEncrypted = batches.some((batch) => batch.send.isSealed && !batch.file);
+    const isEncrypted = batches.some((batch) => batch.send.isSealed && receivers.some((org) => !batch.hasRead(org)));
     sentence = [named(receivers), " received ", what, isEncrypted && " in encrypted form", " from ", senders, " ", when, aborted];
   } else if (signers.length > 0) {
     sentence.push(", but the signatures of ", named(signers), " do not prove that all of exactly this arrived");

@@ -18,6 +18,7 @@ const STEPS = {
   42: "checked",
   44: "received",
   45: "rechecked",
+  46: "itemised",
 };
 /** Among equal times, these come first. */
 const FIRST_STEPS = ["sent", "retrieved", "received", "checked"];
@@ -56,6 +57,7 @@ export function inOrder(leaves) {
       received: ["retrieved"],
       checked: delivery,
       rechecked: delivery,
+      itemised: delivery,
       committed: delivery,
       disputed: delivery,
       destroyed: isRewritten ? [] : [...delivery, "checked"],

@@ -53,8 +53,7 @@ export function signedPart(certificate, room) {
  * @param {string} org
  */
 export function hasSignedForAll(batch, org) {
-  const hasRead = batch.leavesOf("checked").some(({ signer }) => signer.org === org);
-  return batch.receivers().includes(org) && receiverStatement(batch, org, hasRead)[0] === "good";
+  return batch.receivers().includes(org) && receiverStatement(batch, org)[0] === "good";
 }
 
 /** @param {Batch} batch */
@@ -101,12 +100,11 @@ function statements(batch) {
   const what = batch.file ? "the file below" : batch.commitment ? "the content below" : "a batch, whose content is not shown,";
   /** @type {ReturnType<typeof statements>} */
   const all = [["good", `${sender} signed that it sent ${what} on the topic ${ledger.topic}, which belongs to ${ledger.owner}.`]];
-  if (batch.isRewritten()) all.push(["caution", `${sender} has since removed records from the batch, and signed what is left.`]);
+  if (batch.isRewritten() && batch.chosenFrom === null) all.push(["caution", `${sender} has since removed records from the batch, and signed what is left.`]);
 
   for (const org of batch.receivers()) {
-    const hasRead = batch.leavesOf("checked").some(({ signer }) => signer.org === org);
-    all.push(receiverStatement(batch, org, hasRead));
-    if (send.isSealed && !hasRead) {
+    all.push(receiverStatement(batch, org));
+    if (send.isSealed && !batch.hasRead(org)) {
       all.push(["caution", `The batch was encrypted. ${org} signed only for the ciphertext, which does not show that it could read it.`]);
     }
   }
@@ -125,11 +123,14 @@ function statements(batch) {
   return all;
 }
 
-/** @type {(batch: Batch, org: string, hasRead: boolean) => ["good" | "caution", string]} */
-function receiverStatement(batch, org, hasRead) {
+/** @type {(batch: Batch, org: string) => ["good" | "caution", string]} */
+function receiverStatement(batch, org) {
+  const hasRead = batch.hasRead(org);
   const alone = `That rests on its key and that of ${batch.sender} alone.`;
   const sendersWord = `That it had the content below rests on the word of ${batch.sender}.`;
   switch (batch.signedFor(org)) {
+    case "records":
+      return ["good", `${org} signed that it received exactly this content. ${alone}`];
     case "shown":
       if (hasRead) return ["good", `${org} signed that it received the whole file, with exactly this size and hash. ${alone}`];
       if (batch.send.piece === "manifest") return ["caution", `${org} signed for the file's description, not for the whole file.`];
