@@ -16,18 +16,25 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{transactions, turn, wire};
 
 /// Acme has founded the network, and globex is a member.
-fn two_companies() -> (Machine, Machine) {
+pub(super) fn two_companies() -> (Machine, Machine) {
     let acme = Machine::founder("acme");
     let globex = Machine::guest(&acme.invite("globex"), true);
     (acme, globex)
 }
 
 /// The flags of each `access grant`.
-const READ: &[&str] = &[""];
+pub(super) const READ: &[&str] = &[""];
 const WRITE: &[&str] = &["--write"];
-const BOTH: &[&str] = &["", "--write"];
+pub(super) const BOTH: &[&str] = &["", "--write"];
 
-fn share(acme: &Machine, globex: &Machine, topic: &str, partitions: i32, rights: &[&str], settings: &[(&str, &str)]) {
+pub(super) fn share(
+    acme: &Machine,
+    globex: &Machine,
+    topic: &str,
+    partitions: i32,
+    rights: &[&str],
+    settings: &[(&str, &str)],
+) {
     for right in rights {
         acme.says(&format!("access grant globex {topic} {right}"));
     }
@@ -50,7 +57,7 @@ fn send(sender: &Machine, topic: &str, partition: i32, records: &[&str]) {
 }
 
 /// The exit code must say the same as the JSON.
-fn find(machine: &Machine, words: &str) -> Value {
+pub(super) fn find(machine: &Machine, words: &str) -> Value {
     let finished = machine.run(&format!("find {words} --json"));
     let found: Value = serde_json::from_slice(&finished.stdout).unwrap_or_else(|_| panic!("{finished:?}"));
     assert_eq!(found["complete"], finished.status.success(), "{finished:?}");
@@ -103,17 +110,20 @@ fn a_key_is_found_in_all_partitions_and_one_receipt_covers_it() {
     send(&acme, "orders", 0, &["4711=changed"]);
     send(&acme, "orders", 2, &["4710=before", "4711=shipped", "4711=billed", "4712=after"]);
     let headers = vec![("kind".into(), Some(b"note".to_vec()))];
-    let binary = Record { partition: 1, key: Some(vec![0, 0xff]), headers, ..keyed("", Some("\u{1b}[2Jbinary")) };
+    let binary = Record { partition: 1, key: Some(vec![0, 0xff]), headers, ..keyed("", Some("text\u{1b}[2J")) };
     produce_together(&acme.kafka(), "orders", &[], &[binary]);
 
     let all = ["ordered", "changed", "shipped", "billed"];
-    let by_header = finds(&globex, "orders --header kind=note", &["\u{1b}[2Jbinary"]);
+    let by_header = finds(&globex, "orders --header kind=note", &["text\u{1b}[2J"]);
     assert_eq!(by_header["matches"][0]["key"], json!({ "base64": "AP8=" }));
     assert_eq!(finds(&globex, "orders --key 4711", &all)["searched"]["records"], 8);
     finds(&globex, "orders --text 4711 --since 2001-01-01", &["ordered", "between", "changed", "shipped", "billed"]);
     finds(&globex, "orders --key 4711 --until 2001-01-01", &[]);
     let table = globex.says("find orders --key-hex 00FF");
-    assert!(table.contains("0x00ff") && !table.contains('\u{1b}') && table.contains("all 3 partitions"), "{table}");
+    assert!(
+        table.contains("16-bit integer") && !table.contains('\u{1b}') && table.contains("all 3 partitions"),
+        "{table}"
+    );
 
     let stopped = find(&globex, "orders --key 4711 --max-matches 3");
     assert_eq!(values(&stopped), all[..3]);

@@ -4,6 +4,7 @@ mod as_typed;
 mod certificates;
 mod command_line;
 mod contract_examples;
+mod documents;
 mod erasures;
 mod events;
 mod evidence;

@@ -2,6 +2,7 @@
 
 mod deserialisers;
 mod hidden;
+mod reading;
 mod topics;
 
 use serde_json::{Value, json};

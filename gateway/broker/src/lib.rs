@@ -27,6 +27,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | [`search`] | finding records by key or text, in all partitions of a topic |
 //! | [`broker`] | the assembly of one node, and the start of its tasks |
 //! | [`files`] | topics of files, built on the produce and fetch paths |
 //! | [`spelling`] | names of files whose accents are composed in different ways |
@@ -61,6 +62,7 @@ pub mod leaders;
 pub mod producer_ids;
 pub mod quotas;
 pub mod schemas;
+pub mod search;
 pub mod session;
 pub mod settings;
 pub mod shares;

@@ -29,7 +29,7 @@ pub(super) struct EraseArguments {
     #[arg(long, required_unless_present_any = ["status", "keyed"], conflicts_with = "keyed")]
     partition: Option<i32>,
     /// Erase this offset, or a range like 5-9, at once and without a preview. For records that others sent, their whole
-    /// batches are erased.
+    /// batches are erased, although their sender could erase just these.
     #[arg(long, required_unless_present_any = ["status", "keyed"], conflicts_with = "keyed", value_parser = offsets)]
     offsets: Option<(i64, i64)>,
     #[command(flatten)]

@@ -5,6 +5,7 @@ mod certificate;
 mod compare;
 pub(super) mod content;
 mod genesis;
+mod saving;
 
 use super::client::{Preferred, Target, download};
 use super::find::ByKeyArguments;
@@ -12,6 +13,7 @@ use super::output::{self, Stdout, remark};
 use super::{CliError, DirArgument, NodeArguments, Output, runtime, unwritten};
 use compare::Comparison;
 use hyper::StatusCode;
+use saving::Saving;
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
@@ -22,7 +24,8 @@ use waybill_admin::operations::receipts::{OfOffset, OfRange};
 use waybill_ledger::genesis::{Agreement, Genesis};
 use waybill_protocol::batch::read_for_receipt;
 use waybill_receipts::receipt;
-use waybill_receipts::receipt::{Arrived, RequiredRoots, Story, Summary, VerifyError};
+use waybill_receipts::receipt::{Arrived, ProvedSchemas, RequiredRoots, Story, Summary, VerifyError};
+use waybill_types::NetworkChange;
 use waybill_types::OrgId;
 use waybill_types::card::Fingerprint;
 
@@ -107,6 +110,13 @@ pub(super) struct VerifyArguments {
     /// Also say whether this is the file that was sent, and fail if it is not.
     #[arg(long = "file", value_name = "FILE")]
     sent: Option<PathBuf>,
+    /// Decode Avro and Protobuf by the schemas in this receipt of the topic's schemas, such as an archive has. Can be
+    /// repeated.
+    #[arg(long, value_name = "FILE")]
+    schemas: Vec<PathBuf>,
+    /// Write the original bytes of each record's key, value and headers to this new folder, if the receipt is valid.
+    #[arg(long, value_name = "DIR")]
+    save: Option<PathBuf>,
     /// Fail unless this organisation has signed, and only with keys that go back to the root with this fingerprint. Can
     /// be repeated.
     #[arg(long, value_name = "ORG=FINGERPRINT", value_parser = required_root)]
@@ -127,6 +137,8 @@ pub(super) fn run(command: &ReceiptCommand, out: &Output) -> Result<(), CliError
     let mut file = BufReader::new(File::open(&arguments.file).map_err(unreadable)?);
     let remedy = receipt::remedy_if_converted(file.fill_buf().map_err(unreadable)?);
     let (genesis, changes) = Genesis::load_with_changes(&arguments.genesis()?)?;
+    let schemas = arguments.schemas(&genesis, &changes)?;
+    let mut saving = arguments.save.as_deref().map(Saving::begin).transpose()?;
     out.claim();
     let mut stdout = BufWriter::new(Stdout);
     let print = match (out.is_json(), explains) {
@@ -153,12 +165,15 @@ pub(super) fn run(command: &ReceiptCommand, out: &Output) -> Result<(), CliError
                 let compared = waybill_web::certificate::compare(page, &genesis, read_for_receipt);
                 compared.map(|found| wording = Some(found)).err().map(Err)
             });
-            print(&mut std::iter::from_fn(compared).chain(of_page), &mut stdout)
+            let mut save = |story: &Story| saving.iter_mut().for_each(|saving| saving.add(story));
+            let mut all = std::iter::from_fn(compared).chain(of_page).map(|story| story.inspect(&mut save));
+            print(&mut all, &schemas, &mut stdout)
         }
-        Err(error) => print(&mut std::iter::once(Err(error)), &mut stdout),
+        Err(error) => print(&mut std::iter::once(Err(error)), &schemas, &mut stdout),
     };
     let verdict = stdout.flush().and(verdict).map_err(unwritten)?;
     wording.iter().for_each(|wording| remark(wording.sentence()));
+    saving.filter(|_| verdict.is_ok()).map(Saving::finish).transpose()?;
     match verdict.and_then(|()| comparison.as_ref().map(Comparison::verdict).transpose()) {
         Ok(Some(sentence)) if !out.is_json() => out.say(format_args!("{sentence}")),
         Ok(_) => Ok(()),
@@ -185,6 +200,14 @@ impl VerifyArguments {
         Ok(RequiredRoots::new(&self.require_root, &agreement))
     }
 
+    /// Verifies the receipts of `--schemas`.
+    fn schemas(&self, genesis: &Genesis, changes: &[NetworkChange]) -> Result<ProvedSchemas, CliError> {
+        let read = |path: &PathBuf| std::fs::read(path).map_err(|error| CliError::file(path, error));
+        let receipts = self.schemas.iter().map(read).collect::<Result<Vec<_>, _>>()?;
+        ProvedSchemas::verify(receipts.iter().map(Vec::as_slice), genesis, changes, read_for_receipt)
+            .map_err(|error| CliError::CheckFailed(format!("a receipt of --schemas cannot be used: {error}")))
+    }
+
     fn genesis(&self) -> Result<PathBuf, CliError> {
         self.dir.genesis(self.genesis.as_deref())
     }
@@ -204,10 +227,10 @@ fn each(stories: Stories<'_>, mut take: impl FnMut(Story) -> io::Result<()>) -> 
     Ok(Ok(()))
 }
 
-fn print_summary(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> {
+fn print_summary(stories: Stories<'_>, schemas: &ProvedSchemas, out: &mut dyn Write) -> io::Result<Verdict> {
     let mut summary = Summary::default();
     let verdict = each(stories, |story| {
-        story.show_content().iter().try_for_each(|content| writeln!(out, "{content}\n"))?;
+        story.show_content_with(schemas.of(&story)).iter().try_for_each(|content| writeln!(out, "{content}\n"))?;
         summary.add(story);
         Ok(())
     })?;
@@ -217,11 +240,11 @@ fn print_summary(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdic
     Ok(verdict)
 }
 
-fn print_explanation(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> {
+fn print_explanation(stories: Stories<'_>, schemas: &ProvedSchemas, out: &mut dyn Write) -> io::Result<Verdict> {
     let mut has_content = false;
     let verdict = each(stories, |story| {
         has_content |= story.content.is_some();
-        writeln!(out, "{}\n", story.explain())
+        writeln!(out, "{}\n", story.explain_with(schemas.of(&story)))
     })?;
     if verdict.is_ok() {
         let data = if has_content {
@@ -236,11 +259,14 @@ fn print_explanation(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Ve
 }
 
 /// Prints each story as soon as it is proved, so the field `valid` comes last.
-fn print_json(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> {
+fn print_json(stories: Stories<'_>, schemas: &ProvedSchemas, out: &mut dyn Write) -> io::Result<Verdict> {
     write!(out, r#"{{"stories":["#)?;
+    // Without schemas the output is that of the Python verifier, which reads no content.
+    let to_json =
+        |story: &Story| if schemas.is_empty() { story.to_json() } else { story.to_json_with(schemas.of(story)) };
     let mut separator = "";
     let verdict =
-        each(stories, |story| write!(out, "{}\n{}", std::mem::replace(&mut separator, ","), story.to_json()))?;
+        each(stories, |story| write!(out, "{}\n{}", std::mem::replace(&mut separator, ","), to_json(&story)))?;
     match &verdict {
         Ok(()) => writeln!(out, r#"],"valid":true}}"#)?,
         Err(error) => {

@@ -57,7 +57,7 @@ pub use provider::ProviderClient;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use decisions::Decisions;
-use pages::{Loaded, Visit, file_log, files, find, records};
+use pages::{Loaded, Visit, file_log, files, find, record_parts, records};
 use parking_lot::Mutex;
 use request::Fields;
 use sessions::Notice;
@@ -178,6 +178,10 @@ impl Site {
                 let download = Box::pin(pages::evidence::download(&self.broker, &viewer, &query)).await;
                 return missing
                     .attach(download.unwrap_or_else(|reason| response::text(StatusCode::NOT_FOUND, &reason)));
+            }
+            record_parts::BYTES => {
+                let download = Box::pin(record_parts::download(self, &viewer, &query)).await;
+                return download.unwrap_or_else(|reason| response::text(StatusCode::NOT_FOUND, &reason));
             }
             files::RECEIPT => {
                 let download = Box::pin(files::receipt(&self.broker, &viewer, &query)).await;

@@ -52,6 +52,22 @@ pub(crate) enum Decoded<'a> {
     NotUnderstood,
 }
 
+impl Reading {
+    /// The start of the text, for a table or an index. A line end and the indentation after it become one space.
+    pub fn in_one_line(&self, bytes_max: usize) -> String {
+        let mut line = String::new();
+        for piece in self.text.lines().map(str::trim).filter(|piece| !piece.is_empty()) {
+            let room = bytes_max.saturating_sub(line.len() + usize::from(!line.is_empty()));
+            line.extend((!line.is_empty() && room > 0).then_some(' '));
+            line.push_str(&piece[..piece.floor_char_boundary(room)]);
+            if piece.len() > room {
+                break;
+            }
+        }
+        line
+    }
+}
+
 impl<'a> Part<'a> {
     /// A key on its own. Prefer [`Self::key_of`], since a record's headers can name the key's schema.
     pub fn key(bytes: &'a [u8]) -> Self {

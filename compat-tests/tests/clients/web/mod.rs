@@ -3,6 +3,7 @@
 mod client;
 mod doors;
 mod markup;
+mod readings;
 mod records;
 mod tour;
 mod work;

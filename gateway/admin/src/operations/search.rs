@@ -3,15 +3,17 @@
 use crate::dispatch::{Call, Question};
 use crate::reply::Refused;
 use axum::http::StatusCode;
-use waybill_broker::exchange::search::SearchError;
-pub use waybill_broker::exchange::search::{Criteria, Data, Found, Matched, Omission, Progress, Reach, Search, Step};
+use waybill_broker::search::SearchError;
+pub use waybill_broker::search::{
+    Criteria, Data, Found, KeyComparison, Legible, Matched, Omission, Progress, Reach, Search, Step,
+};
 
 impl Question for Search {
     type Answer = Step;
 }
 
 pub(super) async fn step(call: Call, search: Search) -> Result<Step, SearchError> {
-    let step = search.step(&call.broker.exchange, &call.broker.quotas, &call.session).await?;
+    let step = search.step(&call.broker, &call.session).await?;
     tokio::time::sleep(step.throttle_time).await;
     Ok(step)
 }
@@ -22,6 +24,7 @@ impl From<SearchError> for Refused {
             SearchError::Invalid(_) | SearchError::Witness => StatusCode::BAD_REQUEST,
             SearchError::Denied(_) => StatusCode::FORBIDDEN,
             SearchError::Replaced => StatusCode::CONFLICT,
+            SearchError::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             SearchError::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Refused(status, error.to_string())

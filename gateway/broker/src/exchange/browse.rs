@@ -11,8 +11,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::Topic;
 use waybill_node::ledgers::Partition;
-use waybill_node::payloads::with_records;
+use waybill_node::payloads::{with_records, with_records_at_length};
 use waybill_observe::detector::Signal;
 use waybill_protocol::batch::{Canonical, HEADER_BYTES, Stamped, first_at_or_after, read_some};
 use waybill_protocol::error::{Failure, Refusal};
@@ -106,13 +107,18 @@ impl Window {
         Ok(Window { log, offsets: first..end, unpulled, start, topic_name: topic.to_owned(), partition })
     }
 
+    /// The topic that the window is part of.
+    pub fn topic(&self) -> &Topic {
+        &self.partition.topic
+    }
+
     /// Reads the window, and returns the result of `keep` for each record. The read is written to the audit log.
     pub fn read<'a, T: Send + 'static>(
         &'a self,
         exchange: &'a Exchange,
         quotas: &'a Quotas,
         session: &'a Session,
-        keep: fn(Record) -> T,
+        keep: impl Fn(Record) -> T + Clone + Send + Sync + 'static,
     ) -> BoxFuture<'a, Result<Shown<T>, Failure>> {
         Box::pin(async move {
             if self.offsets.is_empty() {
@@ -149,7 +155,7 @@ impl Window {
     async fn decode<T: Send + 'static>(
         &self,
         batches: Vec<Stamped>,
-        keep: fn(Record) -> T,
+        keep: impl Fn(Record) -> T + Clone + Send + Sync + 'static,
     ) -> Result<(Vec<T>, Range<Offset>), Failure> {
         let mut kept = Vec::new();
         let mut first = self.offsets.start;
@@ -157,6 +163,7 @@ impl Window {
         for batch in batches {
             let header = batch.header();
             if batch.has_records() && !header.is_control() && batch.aborted_from.is_none() {
+                let keep = keep.clone();
                 let place = move |mut record: Record| {
                     record.offset += header.base_offset;
                     if header.is_log_append_time() {
@@ -173,7 +180,7 @@ impl Window {
                 }
                 let from = first - header.base_offset;
                 let count = RECORDS_MAX - kept.len();
-                let read = with_records(&batch, move |batch| read_some(batch, from, count, place)).await?;
+                let read = with_records_at_length(&batch, move |batch| read_some(batch, from, count, place)).await?;
                 let unreadable = |error| format!("the batch at offset {} cannot be shown: {error}", header.base_offset);
                 for (offset, record) in read.map_err(|error| Failure::new(Refusal::InvalidRecord, unreadable(error)))? {
                     kept.push(record);

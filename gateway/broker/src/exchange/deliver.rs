@@ -244,7 +244,7 @@ fn prepare(connector: &dyn Payloads, reader: &Reader, org: &OrgId, entries: &[Ar
 
 /// Asks the topic's contract whether we may fetch a batch. The reason for a denial goes to the log, because a Fetch
 /// response has no room for it.
-pub(super) fn may_fetch(exchange: &Exchange, partition: &Partition, entry: &BatchEntry) -> Result<(), Refusal> {
+pub(crate) fn may_fetch(exchange: &Exchange, partition: &Partition, entry: &BatchEntry) -> Result<(), Refusal> {
     let ledgers = &exchange.ledgers;
     partition.replica.reader.may_fetch(&ledgers.org, entry, ledgers.access_ms()).map_err(|denied| {
         let FetchDenied::Because(reason) = denied else { return Refusal::PayloadUnreachable };
@@ -256,7 +256,7 @@ pub(super) fn may_fetch(exchange: &Exchange, partition: &Partition, entry: &Batc
 }
 
 /// Returns a file's manifest without its padding, as consumers get it, or `None` if the batch is not a manifest.
-pub(super) fn without_padding(batch: &Canonical) -> Option<Canonical> {
+pub(crate) fn without_padding(batch: &Canonical) -> Option<Canonical> {
     let (name, json) = batch.as_single().filter(|(name, json)| Manifest::parse(name, json).is_ok())?;
     Canonical::single(batch.facts().max_timestamp_ms, Some(&name), json.trim_ascii_end()).ok()
 }
@@ -353,7 +353,7 @@ async fn permitted(
 
 /// Turns each payload into the batch that consumers may get: it must match its entry and pass the contract's check, and
 /// erased records are removed.
-pub(super) async fn servable(
+pub(crate) async fn servable(
     exchange: &Exchange,
     partition: &Partition,
     entries: &[Arc<BatchEntry>],

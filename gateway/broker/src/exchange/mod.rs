@@ -2,14 +2,12 @@
 //!
 //! The connector stores a produced batch, which is then announced on its partition's ledger ([`publish`]). A fetched
 //! batch is pulled from its sender and verified against the ledger ([`deliver`]). Receipts get batches together with
-//! their salts ([`disclose`]), and the web page gets a few records at a time ([`browse`]). A [`search`] reads batches
-//! in the same way as receipts do.
+//! their salts ([`disclose`]), and the web page gets a few records at a time ([`browse`]).
 
 pub mod browse;
 pub mod deliver;
 pub mod disclose;
 pub mod publish;
-pub mod search;
 pub mod starts;
 
 use crate::access::Authorised;
@@ -74,7 +72,7 @@ pub struct Exchange {
     /// What is left to do if the node was restored while the core was off.
     pub(crate) alone: Alone,
     /// The connector, or `None` if the node only witnesses.
-    connector: Option<Arc<dyn Payloads>>,
+    pub(crate) connector: Option<Arc<dyn Payloads>>,
     pub(crate) checker: Arc<Checker>,
     /// Reports the requests that the ledger checks have denied.
     pub denials: Denials,

@@ -26,6 +26,8 @@ pub struct OwnContent<'a> {
     ledger: LedgerId,
     /// The offsets of the chunks that are left, the last one first.
     chunks: Vec<Offset>,
+    /// The position in the file and the offset of every chunk, in order.
+    starts: Vec<(u64, Offset)>,
     sha256: Digest,
     /// `None` once the whole file has matched its manifest.
     hasher: Option<Hasher>,
@@ -41,7 +43,8 @@ impl<'a> OwnContent<'a> {
         manifest: &Manifest,
     ) -> Result<Option<Self>, FileError> {
         let hasher = Some(Hasher::untagged());
-        let mut content = OwnContent { exchange, ledger, chunks: Vec::new(), sha256: manifest.sha256, hasher };
+        let mut content =
+            OwnContent { exchange, ledger, chunks: Vec::new(), starts: Vec::new(), sha256: manifest.sha256, hasher };
         let runs = match manifest.layout {
             None => vec![Run { count: manifest.chunks.try_into().unwrap_or(u32::MAX), ..Run::default() }],
             Some(offset) => match content.read(&[offset]).await?.map(|note| serde_json::from_slice(&note.concat())) {
@@ -51,16 +54,19 @@ impl<'a> OwnContent<'a> {
         };
         let places = Places::new(&runs);
         let mut found = BTreeMap::new();
-        let mut size = 0;
         for piece in exchange.ledgers.consensus.global().pieces_of(ledger, batch)? {
             if let Some(PieceKind::Chunk(chunk)) = piece.send.piece.map(|it| it.kind)
                 && let Some(place) = places.of(chunk).filter(|place| !found.contains_key(place))
             {
-                found.insert(place, piece.base_offset);
-                size += u64::from(chunk.size_bytes);
+                found.insert(place, (piece.base_offset, chunk.size_bytes));
             }
         }
-        content.chunks = found.into_values().rev().collect();
+        let mut size = 0;
+        for (offset, size_bytes) in found.into_values() {
+            content.starts.push((size, offset));
+            size += u64::from(size_bytes);
+        }
+        content.chunks = content.starts.iter().rev().map(|(_, offset)| *offset).collect();
         Ok((size == manifest.size).then_some(content))
     }
 
@@ -80,6 +86,16 @@ impl<'a> OwnContent<'a> {
         }
         self.hasher = (!self.chunks.is_empty()).then_some(hasher);
         Ok(Some(page))
+    }
+
+    /// Returns the bytes from `position` to the end of their chunk, or `None` if there are none, or they are gone or
+    /// erased. The chunk is verified against the ledger, but not against the manifest's SHA-256.
+    pub async fn read_at(&self, position: u64) -> Result<Option<Bytes>, FileError> {
+        let before = &self.starts[..self.starts.partition_point(|(start, _)| *start <= position)];
+        let Some((start, offset)) = before.last() else { return Ok(None) };
+        let skipped = (position - start) as usize;
+        let chunk = self.read(&[*offset]).await?.and_then(|mut chunks| chunks.pop());
+        Ok(chunk.filter(|chunk| skipped < chunk.len()).map(|chunk| chunk.slice(skipped..)))
     }
 
     /// The values of these pieces, in this order, if all are here.

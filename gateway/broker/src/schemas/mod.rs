@@ -21,18 +21,21 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `for_reading` | loading a topic's schemas, to search and show its records |
 //! | `sharing` | checking a produced batch, and copying the schemas that it names |
 //! | `subjects` | which subjects a topic may disclose |
 //! | `log` | one schema topic at this node: its index, reading and appending |
 //! | `source` | the client of the company's registry |
 //! | `schema` | a schema, as it is stored |
 
+mod for_reading;
 mod log;
 mod schema;
 mod sharing;
 mod source;
 mod subjects;
 
+pub use for_reading::ForReading;
 pub use log::Listed;
 pub use schema::{REFERENCES_MAX, Reference, Schema};
 pub use source::{Credentials, Source, SourceSettings};

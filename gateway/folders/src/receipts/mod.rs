@@ -13,6 +13,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `writing` | one receipt, with its index and its files |
+//! | `index` | the table in which a clerk finds a receipt |
 //! | `rewrites` | waiting for a batch with erased records to be rewritten, to archive its other records |
 //! | `compacted` | finding the records that compaction removed before the archive reached them |
 //! | `unsigned` | finding stored batches that lack our signature on the ledger |
@@ -24,6 +25,7 @@
 mod compacted;
 mod days;
 mod destination;
+mod index;
 mod rewrites;
 mod setbacks;
 mod time_stamps;

@@ -1,14 +1,15 @@
 //! Writes one receipt, the files whose manifests it contains, and a CSV index by which a clerk can find it.
 
 use super::days::Days;
+use super::index::index;
 use super::setbacks::{Place, Setback};
 use super::{Archive, compacted, rewrites};
-use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_broker::exchange::disclose::own_openings;
 use waybill_broker::files::OwnContent;
+use waybill_broker::schemas::ForReading;
 use waybill_ledger::evidence::Level;
 use waybill_ledger::global::{GlobalLedger, SentBatch};
 use waybill_ledger::manifest::Manifest;
@@ -20,9 +21,8 @@ use waybill_receipts::archiving::{Cause, Cursor, Due};
 use waybill_receipts::receipt::{
     ExportError, Exported, Extent, Selection, VerifyError, export_bundle, export_content_in_memory,
 };
-use waybill_receipts::statement::{Direction, csv};
+use waybill_receipts::statement::Direction;
 use waybill_tasks::blocking;
-use waybill_types::calendar::utc;
 use waybill_types::content::{Opening, Record};
 use waybill_types::digest::Hasher;
 use waybill_types::{Digest, LedgerId, Offset, TopicId, hex};
@@ -30,11 +30,6 @@ use waybill_types::{Digest, LedgerId, Offset, TopicId, hex};
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the archive keeps asking for content that another of our nodes may be about to serve.
 const ASKED_AGAIN_FOR: Duration = Duration::from_secs(5);
-const INDEX_COLUMNS: [&str; 6] = ["first_offset", "last_offset", "sent_utc", "sender", "key", "file"];
-/// A batch's rows in the index take at most this many times the batch's own size, since a small batch can decompress to
-/// millions of records.
-const INDEX_GROWTH_MAX: usize = 32;
-const KEY_BYTES_MAX: usize = 1024;
 
 /// Batches of one ledger and direction that go into one receipt.
 pub(super) struct Receipt<'a> {
@@ -111,10 +106,14 @@ impl Receipt<'_> {
         let first = self.due.first().map_or(0, |due| due.batch.base_offset);
         let last = self.due.last().map_or(0, |due| *due.batch.offsets().end());
         let batches = Vec::from_iter(self.due.iter().map(|due| due.batch.clone()));
+        let ForReading { schemas, .. } = match openings.is_empty() {
+            true => ForReading::default(),
+            false => ForReading::load(&self.place.archive.broker.exchange, self.place.topic, false).await,
+        };
         let (receipt, digest, index) = blocking(move || {
             let mut hasher = Hasher::untagged();
             hasher.update(&receipt);
-            (receipt, hasher.finish(), index(&batches, &openings, &files))
+            (receipt, hasher.finish(), index(&batches, &openings, &files, &schemas))
         })
         .await;
         // The hash keeps a later receipt of the same offsets from replacing this one.
@@ -312,44 +311,6 @@ fn export(
         Ok(())
     })?;
     Ok((receipt, exported, openings))
-}
-
-/// Builds the CSV index. It has a row for each keyed record that the receipt shows, and one for each batch without such
-/// records. A file's key is its name.
-fn index(batches: &[SentBatch], openings: &Openings, files: &BTreeMap<Offset, String>) -> String {
-    let mut index = csv::header(&INDEX_COLUMNS);
-    for batch in batches {
-        let (first, last) = batch.offsets().into_inner();
-        let sent = utc(batch.time_ms);
-        let file = files.get(&first).and_then(|name| name.rsplit('/').next()).unwrap_or_default();
-        let row = |first: Offset, last: Offset, key: &str| {
-            csv::row(&[first.to_string().as_str(), &last.to_string(), &sent, batch.sender.as_str(), key, file])
-        };
-        // This cannot fail, because the export has already read the batch.
-        let records =
-            openings.get(&first).and_then(|opening| read_for_receipt(&opening.batch).ok()).unwrap_or_default();
-        let start = index.len();
-        for (offset, key) in records.iter().filter_map(|record| Some((first + record.offset, record.key.as_ref()?))) {
-            if index.len() - start > INDEX_GROWTH_MAX * batch.send.size_bytes as usize {
-                index += &row(offset, last, "(further keys are only in the receipt)");
-                break;
-            }
-            index += &row(offset, offset, &key_text(key));
-        }
-        if index.len() == start {
-            index += &row(first, last, "");
-        }
-    }
-    index
-}
-
-fn key_text(key: &Bytes) -> String {
-    let start = &key[..key.len().min(KEY_BYTES_MAX)];
-    if str::from_utf8(key).is_ok() {
-        String::from_utf8_lossy(start).into_owned()
-    } else {
-        format!("hex {}", hex::encode(start))
-    }
 }
 
 fn short(digest: &Digest) -> String {

@@ -1,6 +1,7 @@
 //! `waybill find` searches a topic's records. Other commands use the same search for `--key`.
 
 pub(super) mod lines;
+mod readings;
 mod scan;
 
 pub(super) use scan::{ByKeyArguments, KeyArguments, Matches};
@@ -22,9 +23,15 @@ pub(super) struct Arguments {
     /// Those with this header, and with exactly this value if one is given. May be repeated.
     #[arg(long, value_name = "NAME[=VALUE]")]
     header: Vec<String>,
-    /// Those with this text in their key, their value or a header's value. Capitals matter.
+    /// Those with this text in their key, their value or a header's value, in any encoding.
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     text: Option<String>,
+    /// Ignore capitals in --key, --text and a header's value.
+    #[arg(short, long)]
+    ignore_case: bool,
+    /// In a topic of files, also look for the text in their contents.
+    #[arg(long, requires = "text")]
+    contents: bool,
     #[command(flatten)]
     scan: ScanArguments,
     /// Stop after this many matches.
@@ -39,6 +46,9 @@ pub(super) fn run(arguments: &Arguments, out: &Output) -> Result<(), CliError> {
         key: arguments.key.key(),
         headers: arguments.header.iter().map(|header| Criteria::parse_header(header)).collect(),
         text: arguments.text.as_deref().map(Data::from),
+        key_comparison: arguments.key.comparison(),
+        ignore_case: arguments.ignore_case,
+        contents: arguments.contents,
         ..Criteria::default()
     };
     let mut scan = Scan::new(&arguments.topic, criteria, &arguments.scan, arguments.max_matches)?;
@@ -109,7 +119,8 @@ impl Printer {
     }
 }
 
-fn to_json(batch: &Matched, Found { offset, timestamp_ms, key, value, headers, shortened }: &Found) -> Value {
+fn to_json(batch: &Matched, record: &Found) -> Value {
+    let Found { offset, timestamp_ms, key, value, headers, shortened, .. } = record;
     json!({
         "partition": batch.partition,
         "offset": offset,
@@ -121,5 +132,8 @@ fn to_json(batch: &Matched, Found { offset, timestamp_ms, key, value, headers, s
         "value": value,
         "headers": headers,
         "shortened": shortened,
+        "key_reading": record.key_reading,
+        "value_reading": record.value_reading,
+        "key_matched_as": record.key_matched_as,
     })
 }

@@ -1,5 +1,6 @@
 //! Runs a search at a node, one step at a time, until it ends or reaches the command's limits.
 
+use super::readings::ReadingArguments;
 use crate::cli::output::remark;
 use crate::cli::remote::Remote;
 use crate::cli::{CliError, dates};
@@ -8,7 +9,9 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, Instant};
-use waybill_admin::operations::search::{Criteria, Data, Matched, Omission, Progress, Search, Step};
+use waybill_admin::operations::search::{
+    Criteria, Data, Found, KeyComparison, Matched, Omission, Progress, Search, Step,
+};
 use waybill_protocol::text::plain;
 use waybill_types::plural::count;
 
@@ -21,10 +24,11 @@ const REPORT_EVERY: Duration = Duration::from_secs(10);
 #[derive(Debug, clap::Args)]
 #[group(id = "keyed", multiple = false)]
 pub(in crate::cli) struct KeyArguments {
-    /// The records with exactly this key, in all partitions. In a topic of files, a file's name.
+    /// The records with this key, in all partitions: as text, a number, a UUID or a field. In a topic of files, a file's
+    /// name.
     #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
     key: Option<OsString>,
-    /// The same for a binary key, in hexadecimal.
+    /// The same for exactly these bytes, in hexadecimal.
     #[arg(long, value_name = "HEX", value_parser = Data::from_hex)]
     key_hex: Option<Data>,
 }
@@ -54,6 +58,8 @@ pub(in crate::cli) struct ByKeyArguments {
     key: KeyArguments,
     #[command(flatten)]
     scan: ScanArguments,
+    #[command(flatten)]
+    readings: ReadingArguments,
     /// Go on with the matches that were found, even if the search had to leave something out.
     #[arg(long, requires = "keyed")]
     pub allow_incomplete: bool,
@@ -80,6 +86,11 @@ pub(super) struct Scan {
 impl KeyArguments {
     pub fn key(&self) -> Option<Data> {
         self.key.as_ref().map(|key| Data(key.as_bytes().to_vec().into())).or_else(|| self.key_hex.clone())
+    }
+
+    /// How the key is compared: `--key` by what it says, and `--key-hex` byte by byte.
+    pub fn comparison(&self) -> KeyComparison {
+        if self.key.is_some() { KeyComparison::Typed } else { KeyComparison::Exact }
     }
 }
 
@@ -112,6 +123,9 @@ impl ByKeyArguments {
     /// Searches for the key, and reports how far the search went. Fails if there is no match, or if a match may be
     /// missing and `--allow-incomplete` was not given. `undone` is the consequence to state in that error, such as
     /// "nothing is erased".
+    ///
+    /// It also fails until `--reading` says which matches count: for an erasure if any has other bytes than the key, and
+    /// otherwise if any has the key only as one of several fields.
     pub async fn search(
         &self,
         remote: &mut Remote,
@@ -119,7 +133,13 @@ impl ByKeyArguments {
         for_erasure: bool,
         undone: &str,
     ) -> Result<Matches, CliError> {
-        let criteria = Criteria { key: self.key.key(), ..Criteria::default() };
+        let key_comparison = match self.key.comparison() {
+            _ if self.readings.is_exact() => KeyComparison::Exact,
+            // An erasure must know of the same key under another schema id, or it would leave those records.
+            KeyComparison::Exact if for_erasure => KeyComparison::Alike,
+            comparison => comparison,
+        };
+        let criteria = Criteria { key: self.key.key(), key_comparison, ..Criteria::default() };
         let mut scan = Scan::new(topic, criteria, &self.scan, MATCHES_MAX)?;
         scan.search.for_erasure = for_erasure;
         let mut batches = Vec::<Matched>::new();
@@ -140,9 +160,12 @@ impl ByKeyArguments {
             }
         }
         scan.report();
-        let progress = scan.progress();
+        let mut progress = scan.progress();
         if let Some(remedy) = scan.remedy("act on one period at a time, with --since and --until") {
             if !self.allow_incomplete {
+                let is_in_doubt = progress.has_omitted(Omission::NotUnderstood);
+                let remedy =
+                    if is_in_doubt { format!("{remedy}. --reading exact compares only bytes") } else { remedy };
                 return Err(CliError::Incomplete(format!(
                     "the search is incomplete, so {undone}: {remedy}. --allow-incomplete goes on with what was found"
                 )));
@@ -154,6 +177,9 @@ impl ByKeyArguments {
         if batches.iter().any(is_exact) {
             batches.retain(is_exact);
         }
+        let needs_choice = |it: &Found| it.is_key_partial || for_erasure && it.key_matched_as.is_some();
+        self.readings.choose(&mut batches, needs_choice, undone)?;
+        progress.matches = batches.iter().map(|batch| batch.records.len() as u64).sum();
         if batches.is_empty() {
             return Err(CliError::usage(format!("no record that was searched has this key, so {undone}")));
         }
@@ -232,6 +258,10 @@ impl Scan {
             }
             true if progress.has_omitted(Omission::NoLedger) => {
                 "ask another node, or search your receipt archive".into()
+            }
+            true if progress.has_omitted(Omission::ContentsNotRead) => "--contents reads the files too".into(),
+            true if progress.has_omitted(Omission::NotUnderstood) => {
+                "what was not understood may match too, so look at it yourself".into()
             }
             true => "repeat it once what was left out can be read".into(),
         })

@@ -8,6 +8,7 @@ use crate::cli::output::{complain, remark};
 use crate::cli::remote::{Purpose, RemoteError};
 use crate::cli::{CliError, Output};
 use serde_json::json;
+use std::collections::BTreeMap;
 use waybill_admin::operations::erasures::Erasing;
 use waybill_admin::operations::search::{Matched, Reach};
 use waybill_node::deletion::erase::check_reason;
@@ -144,13 +145,20 @@ fn show(batches: &[Matched], out: &Output) -> Result<(), CliError> {
         }
     }
     match batches.iter().filter(|batch| goes_whole(batch)).map(|batch| batch.others).sum() {
-        0_u64 => Ok(()),
+        0_u64 => return Ok(()),
         neighbours => out.say(format_args!(
-            "{} with {} too, since these batches can only be erased whole.",
+            "{} with {} too, since you can only erase these batches whole.",
             count(neighbours, "record"),
             agreeing(neighbours, "ANOTHER key goes", "OTHER keys go")
-        )),
+        ))?,
     }
+    let with_neighbours = batches.iter().filter(|batch| reach(batch) == Reach::WholeBatch && batch.others > 0);
+    let mut senders = BTreeMap::<_, usize>::new();
+    with_neighbours.for_each(|batch| *senders.entry(plain(&batch.sender)).or_default() += batch.records.len());
+    senders.into_iter().try_for_each(|(sender, matches)| {
+        let just = if matches == 1 { "the one record".to_owned() } else { format!("the {matches} records") };
+        out.say(format_args!("Their sender, {sender}, could erase just {just}: ask it to run this command instead."))
+    })
 }
 
 /// Returns the ranges of offsets to erase, each with its partition.

@@ -2,7 +2,8 @@
 //!
 //! Each request runs one step of the search, and links to the next.
 
-use super::{Page, Unavailable, Visit, records};
+use super::record_parts::Parts;
+use super::{Page, Unavailable, Visit};
 use crate::Site;
 use crate::pages::lists::table;
 use crate::pages::widgets::{Tone, badge, date, receipt_link, text};
@@ -14,13 +15,14 @@ use maud::{Markup, html};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use waybill_admin::typed::{self, Counted, Zone};
-use waybill_broker::exchange::search::{Criteria, Data, Matched, Omission, Progress, Search, Step};
+use waybill_broker::search::{Criteria, Data, KeyComparison, Matched, Omission, Progress, Search, Step};
+use waybill_types::content::Record;
 use waybill_types::hex;
 
 pub(crate) const PATH: &str = "/ui/find";
 const MATCHES_SHOWN: u64 = 50;
 /// The fields of the form that say what is searched.
-const FIELDS: [&str; 7] = ["topic", "key", "key-is", "header", "text", "since", "until"];
+const FIELDS: [&str; 9] = ["topic", "key", "key-is", "header", "text", "any-case", "contents", "since", "until"];
 
 pub(crate) struct Searched {
     step: Step,
@@ -68,10 +70,7 @@ pub(crate) async fn load(
     };
     let step = {
         let _turn = browsing.acquire().await;
-        search
-            .step(&broker.exchange, &broker.quotas, session)
-            .await
-            .map_err(|error| format!("There is no result: {error}."))?
+        search.step(broker, session).await.map_err(|error| format!("There is no result: {error}."))?
     };
     tokio::time::sleep(step.throttle_time).await;
     let link = |state: State| query.link_with(PATH, &[("state", &state.sign(&key))]);
@@ -89,6 +88,14 @@ pub(super) fn page(visit: &Visit, searched: Result<Option<Searched>, String>) ->
     let field = |label: &str, name: &str, example: &str| {
         html! { label { (label) input name=(name) value=(query.text(name)) placeholder=(example) autocapitalize="none"; } }
     };
+    let choice = |label: &str, name: &str, usual: &str, other: &str| {
+        html! {
+            label {
+                (label)
+                select name=(name) { option value="" { (usual) } option value="yes" selected[query.text(name) == "yes"] { (other) } }
+            }
+        }
+    };
     let body = html! {
         form.card action=(PATH) {
             label { "Topic" input name="topic" value=(topic) autocapitalize="none" required; }
@@ -96,12 +103,14 @@ pub(super) fn page(visit: &Visit, searched: Result<Option<Searched>, String>) ->
             label {
                 "The key is"
                 select name="key-is" {
-                    option value="" { "text" }
+                    option value="" { "text, a number or a UUID" }
                     option value="hex" selected[query.text("key-is") == "hex"] { "hexadecimal" }
                 }
             }
             (field("Header", "header", "name=value"))
             (field("Contains the text", "text", ""))
+            (choice("Capitals", "any-case", "matter", "are ignored"))
+            (choice("The contents of files", "contents", "are not read", "are searched too"))
             (field("Sent since (UTC)", "since", "2027-01-01"))
             (field("Sent until (UTC)", "until", "2027-01-31"))
             button.primary { "Find" }
@@ -150,12 +159,16 @@ fn result(topic: &str, Searched { step, until_ms, earlier, onward, pulling }: Se
 
 fn rows(topic: &str, batch: &Matched) -> impl Iterator<Item = (String, [Markup; 7])> {
     batch.records.iter().map(move |record| {
-        let (offset, [_, key, value, headers]) = records::cells(record.clone().into());
+        let Record { offset, headers, .. } = record.clone().into();
+        let key = record.key_reading.clone();
+        let value = record.value_reading.clone();
+        let [key, value, headers] =
+            Parts { topic, partition: batch.partition, offset, key, value, headers: &headers }.cells();
         let sent = html! {
             (date(batch.sent_ms)) " by " (text(&batch.sender))
             @if let Some(note) = &batch.note { " " (badge(Tone::Warning, note)) }
         };
-        let value = html! { (value) @if record.shortened { small.quiet { "The record is longer than that." } } };
+        let headers = html! { (headers) @if record.shortened { small.quiet { "Further headers may be left out." } } };
         let receipt = receipt_link(topic, batch.partition, offset);
         (
             format!("{} {offset}", batch.partition),
@@ -180,6 +193,9 @@ fn criteria(query: &Fields, now_ms: u64) -> Result<Criteria, String> {
         key,
         headers: given("header").map(Criteria::parse_header).into_iter().collect(),
         text: given("text").map(Data::from),
+        key_comparison: if query.text("key-is") == "hex" { KeyComparison::Exact } else { KeyComparison::Typed },
+        ignore_case: query.text("any-case") == "yes",
+        contents: query.text("contents") == "yes" && given("text").is_some(),
         since_ms: time("since", Counted::Back, Criteria::parse_since)?,
         until_ms: time("until", Counted::OnlyWithAgo, Criteria::parse_until)?,
     })

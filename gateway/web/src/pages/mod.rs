@@ -25,6 +25,7 @@ mod partitions;
 pub(crate) mod partner;
 mod partners;
 pub(crate) mod receipt;
+pub(crate) mod record_parts;
 pub(crate) mod records;
 mod requests;
 mod settings;

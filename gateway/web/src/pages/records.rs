@@ -1,9 +1,10 @@
 //! This page shows a partition's records to signed-in users with `Read`.
 
+use super::record_parts::{FIELD_BYTES_SHOWN, Parts};
 use super::{Page, Unavailable, Visit};
 use crate::Site;
 use crate::pages::lists::table;
-use crate::pages::widgets::{count, folded, lines, offsets, receipt_link, size, text, topic_link};
+use crate::pages::widgets::{count, offsets, receipt_link, text, topic_link};
 use crate::request::{Fields, link};
 use crate::viewer::Viewer;
 use base64::Engine;
@@ -14,19 +15,17 @@ use std::ops::Range;
 use subtle::ConstantTimeEq;
 use waybill_admin::typed::{self, Zone};
 use waybill_broker::exchange::browse::{Shown, Start, Window};
+use waybill_broker::schemas::ForReading;
+use waybill_broker::search::Legible;
 use waybill_kafka::api::direct::records::why_unread;
 use waybill_protocol::error::Failure;
+use waybill_reading::{Part, Schemas};
 use waybill_types::Offset;
 use waybill_types::calendar::{parse_utc, utc};
 use waybill_types::content::Record;
 
 pub(crate) const PATH: &str = "/ui/records";
 const VALUE_BYTES_SHOWN: usize = 16 << 10;
-/// For a record key, and for each name and value of a header.
-const FIELD_BYTES_SHOWN: usize = 1 << 10;
-const HEADERS_SHOWN: usize = 32;
-/// Longer text is folded.
-const PREVIEW_CHARACTERS: usize = 160;
 
 pub(crate) struct Browsed {
     partition: u32,
@@ -71,6 +70,10 @@ pub(crate) async fn load(
         let found = Found::Unpulled(window.unpulled, query.link_with(PATH, &[("from", from), ("pull", &consent)]));
         return Ok(Browsed { partition, log, offsets, found });
     }
+    // The user has just agreed to pull a lazy topic's records if any are unpulled, and their schemas come with them.
+    let ForReading { schemas, .. } = ForReading::load(&broker.exchange, window.topic(), window.unpulled > 0).await;
+    let topic = topic.to_owned();
+    let cells = move |record| cells(&topic, partition, &record, &schemas);
     let Shown { records, offsets, throttle_time } =
         window.read(&broker.exchange, &broker.quotas, session, cells).await.map_err(in_words)?;
     drop(turn);
@@ -132,57 +135,16 @@ fn list(topic: &str, Browsed { partition, log, offsets: shown, found }: Browsed)
     }
 }
 
-pub(super) fn cells(Record { offset, timestamp_ms, key, value, headers }: Record) -> (Offset, [Markup; 4]) {
-    let each = headers.iter().take(HEADERS_SHOWN).map(|(name, value)| {
-        let [name, value] = [Some(&**name), value.as_deref()].map(|bytes| content(bytes, FIELD_BYTES_SHOWN));
-        html! { div.pair { div.quiet { (name) } div { (value) } } }
-    });
-    let more = (headers.len() > HEADERS_SHOWN).then(|| text(format!("and {} more", headers.len() - HEADERS_SHOWN)));
-    let cells = [
-        html! { @if let Ok(time_ms) = u64::try_from(timestamp_ms) { time { (utc(time_ms)) } } },
-        content(key.as_deref(), FIELD_BYTES_SHOWN),
-        content(value.as_deref(), VALUE_BYTES_SHOWN),
-        folded(each.chain(more).collect(), count(headers.len(), "header")),
-    ];
-    (offset, cells)
-}
-
-/// Text as it is, and anything else in hexadecimal.
-fn content(bytes: Option<&[u8]>, bytes_max: usize) -> Markup {
-    let Some(bytes @ [_, ..]) = bytes else { return html! { span.quiet { (bytes.map_or("null", |_| "empty")) } } };
-    let is_text = |text: &&str| !text.contains(|it: char| it.is_control() && !it.is_ascii_whitespace());
-    let as_text = str::from_utf8(bytes).ok().map(|text| &text[..text.floor_char_boundary(bytes_max)]).filter(is_text);
-    let in_hex = || Vec::from_iter(bytes.iter().take(bytes_max).map(|byte| format!("{byte:02x}"))).join(" ");
-    let shown = as_text.map_or_else(in_hex, str::to_owned);
-    html! {
-        @if as_text.is_none() { small.quiet { "binary" } }
-        @if shown.chars().count() <= PREVIEW_CHARACTERS {
-            (lines(&shown))
-        } @else {
-            (lines(&format!("{shown:.PREVIEW_CHARACTERS$}…")))
-            details {
-                summary { @if bytes.len() > bytes_max { "First " (size(bytes_max as u64)) " of " } @else { "All " } (size(bytes.len() as u64)) }
-                (lines(&shown))
-            }
-        }
-    }
+/// A record's offset, and the cells of its time, key, value and headers.
+fn cells(topic: &str, partition: u32, record: &Record, schemas: &Schemas) -> (Offset, [Markup; 4]) {
+    let key = Part::key_of(record).map(|key| Legible::of(key, schemas, FIELD_BYTES_SHOWN));
+    let value = Part::value_of(record).map(|value| Legible::of(value, schemas, VALUE_BYTES_SHOWN));
+    let [key, value, headers] =
+        Parts { topic, partition, offset: record.offset, key, value, headers: &record.headers }.cells();
+    let time = html! { @if let Ok(time_ms) = u64::try_from(record.timestamp_ms) { time { (utc(time_ms)) } } };
+    (record.offset, [time, key, value, headers])
 }
 
 fn in_words(Failure { refusal, reason }: Failure) -> String {
     format!("The records cannot be shown: {}.", reason.as_deref().unwrap_or(why_unread(refusal)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn content_is_text_or_hexadecimal_and_bounded() {
-        let shown = |bytes: &[u8]| content(Some(bytes), 1001).into_string();
-        assert_eq!(shown("<b>\u{202e}\nü".as_bytes()), "<pre>&lt;b&gt; \nü</pre>");
-        assert!(shown(b"\0\x01a").ends_with("<pre>00 01 61</pre>") && shown(b"\xff").contains("binary"));
-        assert!(shown(b"").contains("empty") && content(None, 1).into_string().contains("null"));
-        let long = shown("ü".repeat(1_000_000).as_bytes());
-        assert!(long.len() < 2000 && long.contains("First 1.0 kB of 2.0 MB") && !long.contains("binary"), "{long}");
-    }
 }

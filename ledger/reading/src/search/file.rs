@@ -17,6 +17,8 @@ pub struct FileSearch {
     /// What the file's first window has shown.
     beginning: Option<Beginning>,
     answer: Answer,
+    /// How many bytes were dropped from the window's start.
+    settled_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +31,25 @@ struct Beginning {
 impl FileSearch {
     /// Begins a search at the start of a file.
     pub fn new(matcher: TextMatcher) -> Self {
-        FileSearch { matcher, window: Vec::new(), beginning: None, answer: Answer::No }
+        FileSearch { matcher, window: Vec::new(), beginning: None, answer: Answer::No, settled_bytes: 0 }
+    }
+
+    /// Goes on where an earlier search has [settled](Self::settled_bytes). `start` is the file's first bytes, which tell
+    /// its encoding and its syntax.
+    pub fn resume(matcher: TextMatcher, start: &[u8]) -> Self {
+        let mut first = FileSearch { window: start.to_vec(), ..Self::new(matcher) };
+        first.search(false);
+        FileSearch { beginning: first.beginning, ..Self::new(first.matcher) }
+    }
+
+    /// How many of the bytes that were fed need not be searched again.
+    pub fn settled_bytes(&self) -> u64 {
+        self.settled_bytes
+    }
+
+    /// The answer for at least those bytes.
+    pub fn answer(&self) -> Answer {
+        self.answer
     }
 
     /// Takes the file's next bytes, and returns whether the text is known to be there. The rest is then not needed.
@@ -44,7 +64,9 @@ impl FileSearch {
             if self.window.len() >= full_bytes {
                 self.search(false);
                 // An even number is dropped, so that the next window begins with a whole unit of UTF-16.
-                self.window.drain(..(self.window.len() - overlap_bytes) & !1);
+                let settled = (self.window.len() - overlap_bytes) & !1;
+                self.window.drain(..settled);
+                self.settled_bytes += settled as u64;
             }
         }
         self.answer == Answer::Yes

@@ -83,7 +83,11 @@ impl KeyMatcher {
 
     /// Compares a record's key.
     pub fn in_record(&self, record: &Record, schemas: &Schemas) -> KeyAnswer {
-        let Some(key) = Part::key_of(record) else { return KeyAnswer::No };
+        Part::key_of(record).map_or(KeyAnswer::No, |key| self.in_part(key, schemas))
+    }
+
+    /// Compares a key, or the value of a header.
+    pub fn in_part(&self, key: Part<'_>, schemas: &Schemas) -> KeyAnswer {
         if key.bytes == self.exact {
             return KeyAnswer::Yes(KeyMatch { reading: None, is_whole: true });
         }

@@ -2,6 +2,7 @@
 
 use super::{Event, Story, refusal};
 use waybill_ledger::evidence::Level;
+use waybill_reading::Schemas;
 use waybill_types::calendar::utc;
 use waybill_types::conditions::Ruling;
 use waybill_types::entry::SendEntry;
@@ -11,13 +12,18 @@ use waybill_types::{LedgerEntry, Offset};
 impl Story {
     /// Describes what happened, in time order, and who vouches for each part.
     pub fn explain(&self) -> String {
+        self.explain_with(&Schemas::default())
+    }
+
+    /// Like [`Self::explain`], and decodes the records by their topic's schemas.
+    pub fn explain_with(&self, schemas: &Schemas) -> String {
         let mut events: Vec<_> = self.events.iter().collect();
         events.sort_by_key(|event| event.time_ms);
         let mut lines = vec![format!("{}, which belongs to {}:", self.title(), self.owner)];
         lines.extend(
             events.iter().map(|event| format!("- By {}, {}", utc(event.time_ms), sentences(event).join("\n  "))),
         );
-        lines.extend(self.show_content());
+        lines.extend(self.show_content_with(schemas));
         lines.extend(self.parties.iter().map(ToString::to_string));
         lines.extend(self.on_two_signatures());
         if self.is_undecided() {

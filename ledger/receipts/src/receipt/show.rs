@@ -2,11 +2,12 @@
 //!
 //! The content was written by other people, so all of it is quoted and escaped.
 
-use super::{Content, Story};
+use super::{Content, Story, legible};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use waybill_ledger::evidence::Level;
+use waybill_reading::Schemas;
 use waybill_types::content::Record;
 use waybill_types::plural::count;
 use waybill_types::{LedgerEntry, OrgId};
@@ -14,6 +15,11 @@ use waybill_types::{LedgerEntry, OrgId};
 impl Story {
     /// The records or the file, in lines. `None` if the receipt has no content for these offsets.
     pub fn show_content(&self) -> Option<String> {
+        self.show_content_with(&Schemas::default())
+    }
+
+    /// Like [`Self::show_content`], and decodes the records by their topic's schemas.
+    pub fn show_content_with(&self, schemas: &Schemas) -> Option<String> {
         let sender = &self.events.first()?.org;
         let partition = self.partition;
         let (records, how) = match self.content.as_ref()? {
@@ -40,7 +46,13 @@ impl Story {
         let is_aborted = self.events.iter().any(|it| matches!(it.level, Level::TxnAborted | Level::TxnContradicted));
         let txn = if is_aborted { " in an ABORTED transaction" } else { "" };
         let title = format!("{} of partition {partition}, as {how} by {sender}{txn}", count(records.len(), "record"));
-        Some([title].into_iter().chain(records.iter().map(line)).collect::<Vec<_>>().join("\n"))
+        Some(
+            [title]
+                .into_iter()
+                .chain(records.iter().map(|record| legible::lines(record, schemas)))
+                .collect::<Vec<_>>()
+                .join("\n"),
+        )
     }
 
     /// Returns the warnings that a reader must see next to the content.
@@ -79,17 +91,6 @@ impl Story {
     fn checkers(&self) -> Vec<&str> {
         self.checked_by().map(OrgId::as_str).collect()
     }
-}
-
-fn line(Record { offset, key, value, headers, .. }: &Record) -> String {
-    let start = format!("  offset {offset}: key {}, value {}", quoted(key.as_ref()), quoted(value.as_ref()));
-    let headers = headers.iter().map(|it| format!(", header {}: {}", quoted(Some(&it.0)), quoted(it.1.as_ref())));
-    [start].into_iter().chain(headers).collect()
-}
-
-fn quoted(bytes: Option<&Bytes>) -> String {
-    let Some(bytes) = bytes else { return "null".to_owned() };
-    str::from_utf8(bytes).map_or_else(|_| format!("base64 {}", STANDARD.encode(bytes)), |text| format!("{text:?}"))
 }
 
 fn record_json(Record { offset, timestamp_ms, key, value, headers }: &Record) -> Value {

@@ -37,14 +37,19 @@ fn records_are_shown_escaped_and_one_that_looks_like_a_manifest_is_no_file() {
     assert!(stories.iter().all(|story| story.file().is_none()));
     let shown: Vec<_> = stories.iter().map(|story| story.show_content().unwrap_or("nothing".into())).collect();
     let expected = r#"1 record of partition 0, as sent by acme
-  offset 0: key "k", value "40 bolts"
+  offset 0: key "k", value "40 bolts" [UTF-8 text]
 2 records of partition 0, as sent by acme
-  offset 1: key "\u{1b}[2J\n", value base64 /wA=, header "unit": null
-  offset 2: key "k", value null
+  offset 1:
+    key [not understood: binary], which `receipt verify --save` writes to a file
+      | 1b 5b 32 4a 0a
+    value [not understood: binary], which `receipt verify --save` writes to a file
+      | ff 00
+    header "unit" null
+  offset 2: key "k", value null [UTF-8 text]
 1 record of partition 0, as sent by acme
-  offset 3: key "k", value "40 bolts"
+  offset 3: key "k", value "40 bolts" [UTF-8 text]
 1 record of partition 0, as REWRITTEN by acme
-  offset 4: key "k", value "40 bolts"
+  offset 4: key "k", value "40 bolts" [UTF-8 text]
 0 records of partition 0, as REWRITTEN by acme
 0 records of partition 0, as REWRITTEN by acme
 nothing"#;

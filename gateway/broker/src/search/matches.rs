@@ -1,9 +1,11 @@
 //! This module collects the records that a search finds in one batch.
 
-use super::{Criteria, Data};
+use super::Data;
+use super::matcher::{Matcher, Verdict};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use waybill_protocol::batch::{Canonical, read_each};
+use waybill_reading::{Part, Reading, Schemas};
 use waybill_types::Offset;
 use waybill_types::content::Record;
 
@@ -11,6 +13,8 @@ use waybill_types::content::Record;
 const RECORD_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of bytes that are returned of a neighbouring record, which the user only needs to recognise.
 const NEIGHBOUR_BYTES_MAX: usize = 1 << 10;
+/// The maximum number of bytes that are returned of the legible text of a key or value.
+const LEGIBLE_BYTES_MAX: usize = 16 << 10;
 const NEIGHBOURS_MAX: usize = 100;
 /// The overhead that each record and each header is charged in addition to its bytes.
 const ITEM_BYTES: usize = 64;
@@ -74,6 +78,31 @@ pub struct Found {
     pub headers: Vec<(Data, Option<Data>)>,
     /// Whether the key, the value or the headers were truncated.
     pub shortened: bool,
+    /// The key in legible form. It is `None` if the key is null, or the node's release is 0.4 or earlier.
+    #[serde(default)]
+    pub key_reading: Option<Legible>,
+    /// The same for the value.
+    #[serde(default)]
+    pub value_reading: Option<Legible>,
+    /// The reading under which the key has matched, unless it has exactly the wanted bytes.
+    #[serde(default)]
+    pub key_matched_as: Option<String>,
+    /// Whether only one of the key's several fields has matched.
+    #[serde(default)]
+    pub is_key_partial: bool,
+}
+
+/// The [reading](Reading) of a key or value, within a limit on its size.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Legible {
+    /// How the bytes were read, such as `Avro, schema 7`.
+    pub name: String,
+    /// The bytes as text.
+    pub text: String,
+    /// Whether the text was truncated.
+    pub is_cut: bool,
+    /// The size of the original bytes.
+    pub bytes: u64,
 }
 
 /// How many more matches and bytes a step may return.
@@ -87,6 +116,8 @@ pub(super) struct Room {
 pub(super) struct Sifted {
     pub batch: Matched,
     pub compared: u64,
+    /// The first record that may match although it was not found to, and how many of them there are.
+    pub in_doubt: Option<(Offset, Offset)>,
     /// The first match for which there was no room.
     pub stopped_at: Option<Offset>,
     pub room: Room,
@@ -103,16 +134,15 @@ impl Matched {
     pub(super) fn sift(
         self,
         payload: &Canonical,
-        criteria: &Criteria,
+        matcher: &Matcher,
         with_neighbours: bool,
         from: Offset,
         room: Room,
     ) -> Result<Sifted, String> {
-        let matches = criteria.matcher(self.is_file);
         let mut next = self.first;
         let mut is_in_order = true;
-        let mut sifted = Sifted { batch: self, compared: 0, stopped_at: None, room };
-        let Sifted { batch, compared, stopped_at, room } = &mut sifted;
+        let mut sifted = Sifted { batch: self, compared: 0, in_doubt: None, stopped_at: None, room };
+        let Sifted { batch, compared, in_doubt, stopped_at, room } = &mut sifted;
         let mut neighbour_bytes = 0;
         let take = |mut record: Record| {
             record.offset = record.offset.saturating_add(batch.first);
@@ -120,19 +150,27 @@ impl Matched {
             is_in_order &= (next..=batch.last).contains(&record.offset);
             next = record.offset.saturating_add(1);
             let is_due = record.offset >= from && stopped_at.is_none();
-            if !matches(&record) {
-                batch.others += 1;
-                if with_neighbours && batch.neighbours.len() < NEIGHBOURS_MAX {
-                    let (found, bytes) = Found::of(&record, NEIGHBOUR_BYTES_MAX);
-                    batch.neighbours.push(found);
-                    neighbour_bytes += bytes;
+            match matcher.judge(&record) {
+                Verdict::Match(_) if !is_due => {}
+                Verdict::Match(_) if room.is_full() => *stopped_at = Some(record.offset),
+                Verdict::Match(how) => {
+                    let (mut found, bytes) = Found::of(&record, matcher.schemas(), RECORD_BYTES_MAX);
+                    found.is_key_partial = how.as_ref().is_some_and(|how| !how.is_whole);
+                    found.key_matched_as = how.and_then(|how| how.reading);
+                    batch.records.push(found);
+                    *room = Room { matches: room.matches - 1, bytes: room.bytes.saturating_sub(bytes) };
                 }
-            } else if is_due && room.is_full() {
-                *stopped_at = Some(record.offset);
-            } else if is_due {
-                let (found, bytes) = Found::of(&record, RECORD_BYTES_MAX);
-                batch.records.push(found);
-                *room = Room { matches: room.matches - 1, bytes: room.bytes.saturating_sub(bytes) };
+                verdict => {
+                    batch.others += 1;
+                    if is_due && verdict == Verdict::InDoubt {
+                        in_doubt.get_or_insert((record.offset, 0)).1 += 1;
+                    }
+                    if with_neighbours && batch.neighbours.len() < NEIGHBOURS_MAX {
+                        let (found, bytes) = Found::of(&record, matcher.schemas(), NEIGHBOUR_BYTES_MAX);
+                        batch.neighbours.push(found);
+                        neighbour_bytes += bytes;
+                    }
+                }
             }
             *compared += u64::from(is_due && stopped_at.is_none());
         };
@@ -147,7 +185,7 @@ impl Matched {
 impl Found {
     /// Copies up to `bytes_max` of a record, so that a large record's memory can be freed. Also returns the size of the
     /// copy.
-    fn of(record: &Record, bytes_max: usize) -> (Found, usize) {
+    fn of(record: &Record, schemas: &Schemas, bytes_max: usize) -> (Found, usize) {
         let mut left = bytes_max;
         let mut shortened = false;
         let mut copy = |bytes: &Bytes| {
@@ -164,8 +202,33 @@ impl Found {
         let headers = record.headers.iter().take(bytes_max / ITEM_BYTES);
         let headers: Vec<_> = headers.map(|(name, value)| (copy(name), value.as_ref().map(&mut copy))).collect();
         shortened |= headers.len() < record.headers.len();
-        let bytes = bytes_max - left + ITEM_BYTES * (1 + headers.len());
-        (Found { offset: record.offset, timestamp_ms: record.timestamp_ms, key, value, headers, shortened }, bytes)
+        let legible = |part| Legible::of(part, schemas, bytes_max.min(LEGIBLE_BYTES_MAX));
+        let key_reading = Part::key_of(record).map(legible);
+        let value_reading = Part::value_of(record).map(legible);
+        let legible_bytes: usize = key_reading.iter().chain(&value_reading).map(|it| it.text.len()).sum();
+        let bytes = bytes_max - left + legible_bytes + ITEM_BYTES * (1 + headers.len());
+        let found = Found {
+            offset: record.offset,
+            timestamp_ms: record.timestamp_ms,
+            key,
+            value,
+            headers,
+            shortened,
+            key_reading,
+            value_reading,
+            key_matched_as: None,
+            is_key_partial: false,
+        };
+        (found, bytes)
+    }
+}
+
+impl Legible {
+    /// Reads the whole of a part, and keeps up to `bytes_max` of its text.
+    pub fn of(part: Part<'_>, schemas: &Schemas, bytes_max: usize) -> Self {
+        let Reading { name, text, .. } = part.read(schemas);
+        let kept = text[..text.floor_char_boundary(bytes_max)].to_owned();
+        Legible { name, is_cut: kept.len() < text.len(), text: kept, bytes: part.bytes().len() as u64 }
     }
 }
 
@@ -184,8 +247,8 @@ mod tests {
     #[test]
     fn a_long_text_is_shortened_between_characters() {
         let record = Record { key: Some("k".into()), value: Some("üüü".into()), ..Record::default() };
-        let (found, _) = Found::of(&record, 4);
+        let (found, _) = Found::of(&record, &Schemas::default(), 4);
         assert_eq!((found.value, found.shortened), (Some("ü".into()), true));
-        assert!(!Found::of(&record, 7).0.shortened);
+        assert!(!Found::of(&record, &Schemas::default(), 7).0.shortened);
     }
 }

@@ -1,27 +1,34 @@
-//! This module defines what a search looks for, and tests records against it.
+//! This module defines what a search looks for.
 
-use crate::spelling;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use memchr::memmem::Finder;
 use serde::{Deserialize, Serialize};
 use waybill_types::calendar::parse_utc;
-use waybill_types::content::Record;
 use waybill_types::hex;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// A record matches if all of these hold. Bytes are compared exactly.
+/// A record matches if all of these hold. Options are sent only if they are set, because earlier releases
+/// refuse fields that they do not know.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Criteria {
     /// The record's whole key. A file's key is its name.
     pub key: Option<Data>,
+    /// How the key is compared.
+    #[serde(skip_serializing_if = "KeyComparison::is_exact")]
+    pub key_comparison: KeyComparison,
     /// The headers that the record must have. Each has a name, and the whole value or `None` for any value.
     pub headers: Vec<(String, Option<Data>)>,
-    /// Bytes that must occur in the record's key, in its value, or in a header's value.
+    /// A text that must occur in the record's key, in its value, or in a header's value, in any encoding.
     pub text: Option<Data>,
+    /// Whether capitals are ignored in the text, in headers' values and in a typed key.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_case: bool,
+    /// Whether the text is also looked for in the contents of files. Otherwise they count as not searched.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub contents: bool,
     /// The earliest time at which the record's batch was sequenced, in milliseconds since 1970. The records' own
     /// timestamps are not used, because producers choose them.
     pub since_ms: Option<u64>,
@@ -33,6 +40,19 @@ pub struct Criteria {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Encoded", into = "Encoded")]
 pub struct Data(pub Bytes);
+
+/// How a search compares keys. The default is exact, because earlier releases erase whatever a search finds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum KeyComparison {
+    /// Only the same bytes match.
+    #[default]
+    Exact,
+    /// A person has typed the key, and it matches any key that says so: as text, a number or a field.
+    Typed,
+    /// The key is another record's, and it also matches keys that say the same, for example under another schema id.
+    Alike,
+}
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged, expecting = r#"expected a string, or bytes as in {"base64": "AAE="}"#)]
@@ -75,6 +95,9 @@ impl Criteria {
         if self.text.as_ref().is_some_and(|text| text.0.is_empty()) {
             return Err("the text to look for is empty");
         }
+        if self.contents && self.text.is_none() {
+            return Err("say which text to look for in the files' contents");
+        }
         if self.since_ms.zip(self.until_ms).is_some_and(|(since, until)| since > until) {
             return Err("the period ends before it begins");
         }
@@ -96,29 +119,11 @@ impl Criteria {
     pub(super) fn includes_time(&self, time_ms: u64) -> bool {
         (self.since_ms.unwrap_or(0)..=self.until_ms.unwrap_or(u64::MAX)).contains(&time_ms)
     }
+}
 
-    /// Returns a function that tests a record against every criterion except the time. The key of a file is its name,
-    /// which matches in any [`spelling`].
-    pub(super) fn matcher(&self, is_file: bool) -> impl Fn(&Record) -> bool {
-        let finder = self.text.as_ref().map(|text| Finder::new(&text.0));
-        move |record| {
-            let is_same = |wanted: &Option<Data>, found: &Option<Bytes>| {
-                wanted.as_ref().is_none_or(|wanted| found.as_ref() == Some(&wanted.0))
-            };
-            let has_header = |(name, value): &(String, Option<Data>)| {
-                record.headers.iter().any(|found| found.0 == name.as_bytes() && is_same(value, &found.1))
-            };
-            let header_values = record.headers.iter().map(|(_, value)| value);
-            let mut parts = [&record.key, &record.value].into_iter().chain(header_values).flatten();
-            let is_same_name = || {
-                let wanted = self.key.as_ref().and_then(|key| str::from_utf8(&key.0).ok());
-                let name = record.key.as_ref().and_then(|key| str::from_utf8(key).ok());
-                name.zip(wanted).is_some_and(|(name, wanted)| spelling::is_same(name, wanted))
-            };
-            (is_same(&self.key, &record.key) || is_file && is_same_name())
-                && self.headers.iter().all(has_header)
-                && finder.as_ref().is_none_or(|finder| parts.any(|part| finder.find(part).is_some()))
-        }
+impl KeyComparison {
+    fn is_exact(&self) -> bool {
+        *self == KeyComparison::Exact
     }
 }
 
@@ -160,24 +165,6 @@ impl TryFrom<Encoded> for Data {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_record_must_meet_every_criterion() {
-        let headers = vec![("kind".into(), Some("a=b".into())), ("flag".into(), None)];
-        let record = Record { key: Some("4711".into()), value: Some("40 bolts".into()), headers, ..Record::default() };
-        let matches = |key: Option<&str>, headers: &[&str], text: Option<&str>| {
-            let headers = headers.iter().map(|header| Criteria::parse_header(header)).collect();
-            let criteria =
-                Criteria { key: key.map(Data::from), headers, text: text.map(Data::from), ..Criteria::default() };
-            criteria.matcher(false)(&record)
-        };
-        assert!(matches(Some("4711"), &["kind=a=b", "flag"], Some("bolt")));
-        assert!(matches(None, &[], Some("71")) && matches(None, &[], Some("a=")));
-        assert!(!matches(Some("471"), &[], None) && !matches(Some("4711"), &[], Some("Bolt")));
-        assert!(!matches(None, &["kind=a"], None) && !matches(None, &["kind", "flag="], None));
-        let empty_key = Criteria { key: Some("".into()), ..Criteria::default() };
-        assert!(!empty_key.matcher(false)(&Record::default()), "a null key is not an empty one");
-    }
 
     #[test]
     fn a_period_includes_the_whole_of_its_last_day() {

@@ -1,5 +1,6 @@
 //! This module tracks how far a search has looked, and what it has left out.
 
+use super::InFile;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -20,6 +21,9 @@ pub struct Progress {
     /// The offsets that are left to search in that partition. The end is fixed when the search reaches the partition,
     /// because a busy partition would otherwise never be finished.
     pub remaining: Option<Range<Offset>>,
+    /// Where the last step has ended within the file at the start of those offsets, if it has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub in_file: Option<InFile>,
     /// How many records were compared.
     pub records: u64,
     /// The size of their batches, as they are stored.
@@ -66,6 +70,10 @@ pub enum Omission {
     Behind,
     /// The topic has ended, and this node has none of its ledgers.
     NoLedger,
+    /// The records or files were read, but are in a form that could hide what is looked for, such as PDF.
+    NotUnderstood,
+    /// The offsets are files, and the search has not asked for their contents.
+    ContentsNotRead,
 }
 
 impl Omission {
@@ -152,6 +160,13 @@ impl Omitted {
                 "is no longer on your nodes, is damaged, or has lost its key",
                 "are no longer on your nodes, are damaged, or have lost their key",
             ),
+            Omission::NotUnderstood => agree(
+                "is not understood, as with a PDF or with Avro whose schema is missing",
+                "are not understood, as with a PDF or with Avro whose schema is missing",
+            ),
+            Omission::ContentsNotRead => {
+                agree("is a file whose contents were not read", "are files whose contents were not read")
+            }
             Omission::NoLedger => {
                 return "Not searched: the whole topic, since this node lacks its ledger.".into();
             }
