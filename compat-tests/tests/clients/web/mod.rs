@@ -3,6 +3,7 @@
 pub(super) mod client;
 mod doors;
 mod markup;
+mod readings;
 mod records;
 mod tour;
 mod work;

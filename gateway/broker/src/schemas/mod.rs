@@ -21,6 +21,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `for_reading` | loading a topic's schemas, to search and show its records |
 //! | `sharing` | checking a produced batch, and copying the schemas that it names |
 //! | `subjects` | which subjects a topic may disclose |
 //! | `log` | one schema topic at this node: its index, reading and appending |
@@ -29,6 +30,7 @@
 //! | `schema` | a schema, as it is stored |
 
 mod catalogue;
+mod for_reading;
 mod log;
 mod schema;
 mod sharing;
@@ -36,6 +38,7 @@ mod source;
 mod subjects;
 
 pub use catalogue::{Catalogue, Named, parse_record};
+pub use for_reading::ForReading;
 pub use log::{Listed, SCHEMAS_MAX};
 pub use schema::{REFERENCES_MAX, Reference, Schema};
 pub use source::{Credentials, Source, SourceSettings};

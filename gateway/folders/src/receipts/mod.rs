@@ -13,6 +13,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `writing` | one receipt, with its index and its files |
+//! | `index` | the table in which a clerk finds a receipt |
 //! | `roots` | the parties' roots over single records, in files beside the receipts |
 //! | `rewrites` | waiting for a batch with erased records to be rewritten, to archive its other records |
 //! | `compacted` | finding the records that compaction removed before the archive reached them |
@@ -25,6 +26,7 @@
 mod compacted;
 mod days;
 mod destination;
+mod index;
 mod rewrites;
 mod roots;
 mod setbacks;
