@@ -136,7 +136,6 @@ fn a_key_is_found_in_all_partitions_and_one_receipt_covers_it() {
         ("receipt export --topic orders --key 4711 --max-bytes 1 -o found.receipt", "incomplete"),
         ("receipt export --topic orders --key 9 -o found.receipt", "no record"),
         ("receipt export --topic orders --since 2001-01-01 -o found.receipt", "add --key"),
-        ("receipt export --topic orders --key 4711 --with-content -o found.receipt", "2 records with other keys"),
     ] {
         globex.refuses(words, reason);
     }
@@ -146,6 +145,8 @@ fn a_key_is_found_in_all_partitions_and_one_receipt_covers_it() {
     let covered = evidence.iter().map(|it| json!([it["partition"], it["first_offset"], it["last_offset"]]));
     assert_eq!(Value::from_iter(covered), json!([[0, 0, 0], [0, 2, 2], [2, 1, 2]]));
     assert!(evidence.iter().all(|story| story["content"].is_null()));
+    let alone = proved(&globex, "--topic orders --key 4711 --with-content");
+    assert_eq!(contents(&alone), ["ordered", "changed", "shipped", "billed"]);
     let whole = proved(&globex, "--topic orders --key 4711 --with-content --whole-batches");
     assert_eq!(contents(&whole), ["ordered", "changed", "before", "shipped", "billed", "after"]);
     assert_eq!(contents(&proved(&globex, "--topic orders --key 47110 --with-content")), ["between"]);
@@ -153,7 +154,7 @@ fn a_key_is_found_in_all_partitions_and_one_receipt_covers_it() {
     // A certificate of a receipt that exists already marks a key too.
     globex.says("receipt export --topic orders --partition 2 --with-content -o earlier.receipt");
     globex.refuses("receipt certificate earlier.receipt --key 9 -o 4711.html", "no record with this key");
-    globex.refuses("receipt certificate earlier.receipt --key 4711 -o 4711.html", "2 records with other keys");
+    globex.refuses("receipt certificate earlier.receipt --key 4711 -o 4711.html", "to include the 2 records");
     globex.says("receipt certificate earlier.receipt --key 4711 --whole-batches -o 4711.html");
     let page = fs::read_to_string(globex.path("4711.html")).unwrap();
     assert!(page.contains("shipped") && page.contains("billed"), "{page}");

@@ -85,9 +85,12 @@ impl Story {
             }
         }
 
+        for (topic, _) in topics {
+            self.export("globex", &format!("{topic} --from 1 --to 8")).expect_success("export");
+            assert!(values(&self.stories()) == Vec::from_iter((1..=8).map(value)), "{topic}");
+        }
         let before = self.receipt();
-        fails(self.export("globex", "plain --partition 0 --offset 1"), "offsets 0 to 1 of partition 0 are one batch");
-        fails(self.export("globex", "plain --from 2 --to 8"), "--whole-batches");
+        fails(self.export("globex", "plain --partition 0 --offset 10"), "10");
         assert!(self.receipt() == before, "a refusal leaves the earlier file");
         let exported = self.export("globex", "plain --partition 0 --offset 1 --whole-batches").expect_success("export");
         assert!(exported.stderr.contains("erasure does not affect it"), "{}", exported.stderr);

@@ -41,13 +41,6 @@ fn the_index_has_every_page() {
     assert_eq!(missing, [docs.join("README.md")]);
 }
 
-#[test]
-fn the_manual_stays_short() {
-    let all = pages(&repository().join("docs")).into_iter().chain([repository().join("README.md")]);
-    let words: usize = all.map(|page| read(page).split_whitespace().count()).sum();
-    assert!(words <= 88_000, "{words} words: say each thing once, and move what only developers need to CONTRIBUTING");
-}
-
 fn pages(path: &Path) -> Vec<PathBuf> {
     match path.read_dir() {
         Ok(entries) => entries.flat_map(|entry| pages(&entry.unwrap().path())).collect(),

@@ -1,15 +1,17 @@
 //! `waybill receipt` exports receipts from a node, verifies them offline, and turns them into certificates.
 
-mod by_key;
+mod archive;
 mod certificate;
 mod compare;
 pub(super) mod content;
+mod cut;
 mod genesis;
 mod saving;
 mod schemas;
+mod searched;
 
 use super::client::{Preferred, Target, download};
-use super::find::ByKeyArguments;
+use super::find::{ByKeyArguments, TextArguments};
 use super::output::{self, Stdout, remark};
 use super::{CliError, DirArgument, NodeArguments, Output, runtime, unwritten};
 use compare::Comparison;
@@ -36,7 +38,7 @@ const EXPORT_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum ReceiptCommand {
-    /// Ask a running node for the receipt of one offset, of a range, of a key, or of a whole topic.
+    /// Ask a running node for the receipt of one offset, of a range, of a key or a text, or of a whole topic.
     Export(Box<ExportArguments>),
     /// Verify a receipt, offline, and list what it proves.
     Verify(VerifyArguments),
@@ -72,6 +74,11 @@ pub(super) struct ExportArguments {
     to: Option<u64>,
     #[command(flatten)]
     by_key: ByKeyArguments,
+    #[command(flatten)]
+    text: TextArguments,
+    /// In a topic of files, also look for the text in their contents.
+    #[arg(long, requires = "text")]
+    contents: bool,
     /// For one offset: 1 is text, 2 is binary and smaller. The default is the newest that every node can read.
     #[arg(long, requires = "offset", conflicts_with_all = ["from", "to", "keyed"], value_parser = ["1", "2"])]
     format: Option<String>,
@@ -86,7 +93,8 @@ pub(super) struct ExportArguments {
     /// --with-content.
     #[arg(long, group = "content", conflicts_with = "format")]
     html: bool,
-    /// Also include the other records of their batches. A batch can only be proved whole.
+    /// Also include the other records of their batches. That is needed where a party has not signed for single
+    /// records.
     #[arg(long, requires = "content")]
     whole_batches: bool,
     /// The file to write.
@@ -281,7 +289,7 @@ fn print_json(stories: Stories<'_>, schemas: &ProvedSchemas, out: &mut dyn Write
 
 fn export(arguments: &ExportArguments, out: &Output) -> Result<(), CliError> {
     certificate::remark_on_name(&arguments.output, arguments.html);
-    if arguments.by_key.is_given()? || arguments.with_content {
+    if arguments.asks_for_search()? || arguments.with_content {
         return runtime()?.block_on(content::of_records(arguments, out));
     }
     let address = arguments.node.address(Preferred::Trader)?.telling(out);
@@ -350,6 +358,10 @@ pub(super) fn saved(what: &str, bytes: u64, file: &Path, out: &Output) -> Result
 }
 
 impl ExportArguments {
+    fn asks_for_search(&self) -> Result<bool, CliError> {
+        Ok(self.text.is_given() || self.by_key.is_given()?)
+    }
+
     /// Returns the partition and the offset, if the arguments ask for one offset with all of its deliveries.
     fn single_offset(&self) -> Option<(u32, i64)> {
         self.partition.zip(self.offset).filter(|_| self.receiver.is_none())

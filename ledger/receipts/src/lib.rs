@@ -13,6 +13,7 @@
 //! | [`audit`] | reports on who sent and received each batch, from the global ledger |
 //! | [`statement`] | a month's exchange with one partner: totals, a table and receipts |
 //! | [`archiving`] | which receipts the receipt archive has yet to write |
+//! | [`archive_names`] | the names of a receipt archive's files |
 //!
 //! # Deliberately absent
 //! Callers bring the payloads and a decoder for Kafka's batches. The page that shows a receipt in a browser is in
@@ -23,6 +24,7 @@
 // The macros that derive an encoding name this crate.
 extern crate alloc;
 
+pub mod archive_names;
 pub mod archiving;
 pub mod audit;
 #[cfg(feature = "fuzzing")]

@@ -5,6 +5,7 @@
 mod browsers;
 mod documents;
 mod edits;
+mod one_order;
 mod schemas;
 mod vectors;
 
@@ -76,6 +77,15 @@ fn publish_card(machine: &Machine, [name, address, register]: [&str; 3]) {
     command::run(&mut card, b"", LIMIT).expect_success("a card");
 }
 
+fn configure(machine: &Machine, lines: &str) {
+    let config = machine.path("node/node.toml");
+    fs::write(&config, format!("{}\n{lines}\n", fs::read_to_string(&config).unwrap())).unwrap();
+}
+
+fn has(bytes: &[u8], text: &str) -> bool {
+    bytes.windows(text.len()).any(|window| window == text.as_bytes())
+}
+
 /// What mail programs and editors make of a text.
 fn mailed(text: &str) -> [Vec<u8>; 4] {
     let windows = text.replace('\n', "\r\n");
@@ -100,8 +110,6 @@ fn a_certificate_survives_mail_and_no_edit() {
     companies.send_orders();
     let export = "receipt export --topic orders --partition 0 --offset 1";
     let page = companies.export(&format!("{export} --whole-batches"), "order.html", BOTH_SIGNED);
-    acme.refuses(&format!("{export} --html -o other.html"), "--whole-batches");
-    assert!(!acme.path("other.html").exists());
     let by_key = companies.export("receipt export --topic orders --key 4711 --whole-batches", "key.html", BOTH_SIGNED);
     for page in [&page, &by_key] {
         let text = page.split("<script").next().unwrap();
@@ -164,7 +172,7 @@ fn a_certificate_survives_mail_and_no_edit() {
         companies.write("mailed.receipt", bytes);
         assert_eq!(json(&acme.run("receipt verify mailed.receipt --json").expect_success("verify")), verdict);
     }
-    acme.refuses("receipt certificate text.receipt -o other.html", "format 2 or 3");
+    acme.refuses("receipt certificate text.receipt -o other.html", "format 2 or later");
     assert!(acme.run(&format!("{export} -o misnamed.html")).stderr.contains("add --html"));
     acme.refuses("receipt certificate misnamed.html --key 4711 -o other.html", "has no content");
 }

@@ -16,7 +16,7 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{command, disk, turn};
 
 use super::browsers::{GOOD, REFUSED, Reader};
-use super::{BOTH_SIGNED, Companies, edits, json};
+use super::{BOTH_SIGNED, Companies, configure, edits, has, json};
 use crate::clients::web::PASSWORD;
 use crate::clients::web::client::Door;
 
@@ -58,11 +58,6 @@ fn registry() -> String {
     url
 }
 
-fn configure(machine: &Machine, lines: &str) {
-    let config = machine.path("node/node.toml");
-    fs::write(&config, format!("{}\n{lines}\n", fs::read_to_string(&config).unwrap())).unwrap();
-}
-
 /// Two topics have an unrelated record at offset 0, and an order at offset 1. globex archives only `orders`. Also
 /// returns the address of acme's web page.
 fn with_orders() -> (Companies, String) {
@@ -91,10 +86,6 @@ fn with_orders() -> (Companies, String) {
 fn with_foreign_schemas(companies: &Companies, page: &str) -> String {
     let other = companies.export(&format!("{EXPORT} returns"), "return.html", CARRIED);
     edits::with_block(page, "schemas", &edits::block(&other, "schemas"))
-}
-
-fn has(bytes: &[u8], text: &str) -> bool {
-    bytes.windows(text.len()).any(|window| window == text.as_bytes())
 }
 
 #[test]

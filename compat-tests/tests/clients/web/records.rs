@@ -76,17 +76,21 @@ fn a_user_browses_what_a_consumer_would_get() {
 fn a_receipt_with_content_outlives_the_grant(organisations: &Organisations, bob: &Reader) {
     let globex = &organisations.kafka("globex");
     create_shared_topic(globex, "disputed", 1, &[]);
-    produce_together(globex, "disputed", &[], &[text("forty bolts")]);
+    produce_together(globex, "disputed", &[], &[text("forty bolts"), text("nuts"), text("rivets")]);
     let get = |path: &str| bob.door.get(&format!("{path}?topic=disputed&partition=0&offset=0"), &bob.cookie);
+    let alone = || bob.door.get("/ui/receipt/content?topic=disputed&partition=0&offset=0&alone=yes", &bob.cookie);
     eventually("acme has signed for it", LIMIT, || get("/ui/receipt/content").find("forty bolts"));
+    eventually("acme has signed for its single records", LIMIT, || alone().find("forty bolts"));
 
     let revoke = ["access", "revoke", "acme", "disputed", "--node", &organisations.http("globex")];
     organisations.try_waybill(&revoke).expect_success("a revocation");
     eventually("the topic is a former one", LIMIT, || {
         bob.door.get("/ui/receipt?former=1", &bob.cookie).find(">disputed<")
     });
-    assert!(get("/ui/receipt").contains("Download it with all records of its batch"));
-    assert!(get("/ui/receipt/content").contains("forty bolts"));
+    let page = get("/ui/receipt");
+    assert!(page.contains("Download it with this record") && page.contains("discloses up to 2 other records"));
+    assert!(get("/ui/receipt/content").contains("rivets"));
+    assert!(alone().contains("forty bolts") && !alone().contains("rivets"));
     let unsigned = http::get(&organisations.http("acme-2"), "/ui/receipt/content?topic=disputed&partition=0&offset=0");
     assert!(unsigned.unwrap().1.contains("only to users who have signed in"));
 }

@@ -9,19 +9,19 @@ use waybill_types::content::Record;
 
 /// Every criterion except the time, prepared for many records.
 #[derive(Clone)]
-pub(super) struct Matcher {
+pub struct Matcher {
     key: Option<(Bytes, KeyMatcher)>,
     /// Whether a key can match by what it says, so that a missing schema can hide a match.
     compares_readings: bool,
     headers: Vec<(String, Option<KeyMatcher>)>,
-    pub text: Option<TextMatcher>,
+    pub(super) text: Option<TextMatcher>,
     loaded: ForReading,
     has_files: bool,
 }
 
 /// What a record is to a search.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub enum Verdict {
     /// It does not match.
     Other,
     /// It may match. For a file's manifest, that depends on the file's contents.
@@ -31,6 +31,7 @@ pub(super) enum Verdict {
 }
 
 impl Matcher {
+    /// Prepares the criteria for a topic with these schemas, whose records may be the manifests of files.
     pub fn new(criteria: &Criteria, loaded: ForReading, has_files: bool) -> Self {
         let typed = |Data(bytes): &Data| match str::from_utf8(bytes) {
             Ok(text) => KeyMatcher::typed(text, criteria.ignore_case),
@@ -55,10 +56,11 @@ impl Matcher {
     }
 
     /// The matcher for a manifest whose file is known to have the text.
-    pub fn without_text(&self) -> Self {
+    pub(super) fn without_text(&self) -> Self {
         Matcher { text: None, ..self.clone() }
     }
 
+    /// The schemas by which records are read.
     pub fn schemas(&self) -> &Schemas {
         &self.loaded.schemas
     }

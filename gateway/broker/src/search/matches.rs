@@ -5,7 +5,7 @@ use super::matcher::{Matcher, Verdict};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use waybill_protocol::batch::{Canonical, read_each};
-use waybill_reading::{Part, Reading, Schemas};
+use waybill_reading::{KeyMatch, Part, Reading, Schemas};
 use waybill_types::Offset;
 use waybill_types::content::Record;
 
@@ -154,9 +154,7 @@ impl Matched {
                 Verdict::Match(_) if !is_due => {}
                 Verdict::Match(_) if room.is_full() => *stopped_at = Some(record.offset),
                 Verdict::Match(how) => {
-                    let (mut found, bytes) = Found::of(&record, matcher.schemas(), RECORD_BYTES_MAX);
-                    found.is_key_partial = how.as_ref().is_some_and(|how| !how.is_whole);
-                    found.key_matched_as = how.and_then(|how| how.reading);
+                    let (found, bytes) = Found::matching(&record, how, matcher.schemas());
                     batch.records.push(found);
                     *room = Room { matches: room.matches - 1, bytes: room.bytes.saturating_sub(bytes) };
                 }
@@ -183,6 +181,14 @@ impl Matched {
 }
 
 impl Found {
+    /// Copies a record that has matched, and notes `how` its key did. Also returns the size of the copy.
+    pub fn matching(record: &Record, how: Option<KeyMatch>, schemas: &Schemas) -> (Found, usize) {
+        let (mut found, bytes) = Found::of(record, schemas, RECORD_BYTES_MAX);
+        found.is_key_partial = how.as_ref().is_some_and(|how| !how.is_whole);
+        found.key_matched_as = how.and_then(|how| how.reading);
+        (found, bytes)
+    }
+
     /// Copies up to `bytes_max` of a record, so that a large record's memory can be freed. Also returns the size of the
     /// copy.
     fn of(record: &Record, schemas: &Schemas, bytes_max: usize) -> (Found, usize) {

@@ -15,6 +15,7 @@ mod single;
 
 pub use contents::InFile;
 pub use criteria::{Criteria, Data, KeyComparison};
+pub use matcher::{Matcher, Verdict};
 pub use matches::{Found, Legible, Matched, Reach};
 pub use progress::{Omission, Omitted, Progress};
 pub use single::record_at;

@@ -3,13 +3,14 @@
 //! A day is closed with a list of checksums, and gets no further files. The list is made from the folder's contents, so
 //! it also covers files written just before a crash, or by a node that has since been lost.
 
+use super::Archive;
 use super::destination::GENESIS_FILE;
-use super::{Archive, roots};
 use crate::medium::bucket::is_offline;
 use std::io;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_node::unarchived;
+use waybill_receipts::archive_names::ROOTS_EXTENSION;
 use waybill_types::NodeId;
 use waybill_types::calendar::{parse_utc, utc};
 
@@ -103,7 +104,7 @@ async fn close(archive: &Archive, day: &str) -> io::Result<()> {
     let mut names = destination.list(day).await?;
     // List only our own kinds of file. Desktops and file servers add files of their own, and change them later.
     names.retain(|name| {
-        [".receipt", ".csv", ".file", roots::EXTENSION].iter().any(|end| name.ends_with(end)) && !name.starts_with('.')
+        [".receipt", ".csv", ".file", ROOTS_EXTENSION].iter().any(|end| name.ends_with(end)) && !name.starts_with('.')
     });
     let paths = Vec::from_iter(names.iter().map(|name| format!("{day}/{name}")).chain([GENESIS_FILE.to_owned()]));
     let mut list = String::new();

@@ -6,13 +6,11 @@
 
 use super::days::Days;
 use super::setbacks::Setback;
-use super::writing::{Receipt, file_name};
+use super::writing::Receipt;
+use waybill_receipts::archive_names::{ROOTS_EXTENSION, file_name};
 use waybill_receipts::archiving::{Cause, Cursor};
 use waybill_receipts::receipt::{ExportError, export_record_roots};
 use waybill_tasks::blocking;
-
-/// The extension of a file of roots.
-pub(super) const EXTENSION: &str = ".roots";
 
 /// Writes the roots of the batches that are due, with all their other evidence so far. It writes nothing if no party has
 /// signed one, or if the archive has no content to cut.
@@ -40,7 +38,7 @@ pub(super) async fn write(receipt: &Receipt<'_>, days: &mut Days, cursor: &mut C
         }
     };
     let stem = direction.file_stem(place.topic, place.ledger.partition);
-    let name = format!("{}/{}{EXTENSION}", days.today(place.archive).await?, file_name(&stem, &due, &file));
+    let name = format!("{}/{}{ROOTS_EXTENSION}", days.today(place.archive).await?, file_name(&stem, &due, &file));
     place.archive.destination.put(&name, file.into()).await?;
     if exported.lacks_countersignature {
         // The receipt notes the other batches itself.

@@ -17,6 +17,7 @@ use waybill_node::own_batches::Erased;
 use waybill_node::siblings;
 use waybill_node::whereabouts::Whereabouts;
 use waybill_protocol::batch::read_for_receipt;
+use waybill_receipts::archive_names::{file_name, short};
 use waybill_receipts::archiving::{Cause, Cursor, Due};
 use waybill_receipts::receipt::{
     ExportError, Exported, Extent, Selection, VerifyError, export_bundle, export_content_in_memory,
@@ -24,8 +25,7 @@ use waybill_receipts::receipt::{
 use waybill_receipts::statement::Direction;
 use waybill_tasks::blocking;
 use waybill_types::content::{Opening, Record};
-use waybill_types::digest::Hasher;
-use waybill_types::{Digest, LedgerId, Offset, TopicId, hex};
+use waybill_types::{LedgerId, Offset, TopicId};
 
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the archive keeps asking for content that another of our nodes may be about to serve.
@@ -317,18 +317,4 @@ fn export(
         Ok(())
     })?;
     Ok((receipt, exported, openings))
-}
-
-/// Names a file about these batches, without its extension. The hash of its bytes keeps a later file of the same offsets
-/// from replacing this one.
-pub(super) fn file_name(stem: &str, due: &[Due], bytes: &[u8]) -> String {
-    let first = due.first().map_or(0, |due| due.batch.base_offset);
-    let last = due.last().map_or(0, |due| *due.batch.offsets().end());
-    let mut hasher = Hasher::untagged();
-    hasher.update(bytes);
-    format!("{stem}-{first}-{last}-{}", short(&hasher.finish()))
-}
-
-fn short(digest: &Digest) -> String {
-    hex::encode(&digest.0[..6])
 }

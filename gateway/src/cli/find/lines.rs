@@ -1,5 +1,6 @@
 //! Formats records as lines of a table. Other people have written the records, so their content is quoted and escaped.
 
+use crate::cli::output::remark;
 use bytes::Bytes;
 use waybill_admin::operations::search::{Data, Found, Legible, Matched};
 use waybill_protocol::text::plain;
@@ -16,6 +17,21 @@ pub(in crate::cli) const COLUMNS: Columns<5> = Columns([
     Column::rest("KEY AND VALUE"),
 ]);
 const CHARACTERS_SHOWN: usize = 80;
+const RECORDS_LISTED: usize = 20;
+
+/// Returns each match with its batch.
+pub(in crate::cli) fn all_in(batches: &[Matched]) -> Vec<(&Matched, &Found)> {
+    batches.iter().flat_map(|batch| batch.records.iter().map(move |record| (batch, record))).collect()
+}
+
+/// Lists the first of these records on standard error, and counts the rest.
+pub(in crate::cli) fn list(records: &[(&Matched, &Found)]) {
+    remark(&COLUMNS.heading());
+    records.iter().take(RECORDS_LISTED).for_each(|(batch, record)| remark(&line(batch, record)));
+    if records.len() > RECORDS_LISTED {
+        remark(&format!("and {} more", records.len() - RECORDS_LISTED));
+    }
+}
 
 /// Formats one record of a batch as a line, which ends with how its key and its value were read.
 pub(in crate::cli) fn line(batch: &Matched, record: &Found) -> String {

@@ -1,10 +1,13 @@
-//! `waybill find` searches a topic's records. Other commands use the same search for `--key`.
+//! `waybill find` searches a topic's records. Other commands use the same search for `--key` and `--text`.
 
+mod all_matches;
 pub(super) mod lines;
 mod readings;
 mod scan;
 
-pub(super) use scan::{ByKeyArguments, KeyArguments, Matches};
+pub(super) use all_matches::{ByKeyArguments, Matches, Purpose, TextArguments};
+pub(super) use readings::ReadingArguments;
+pub(super) use scan::KeyArguments;
 
 use super::output::Stdout;
 use super::remote::Remote;
@@ -84,8 +87,7 @@ struct Printer {
 
 impl Printer {
     fn print(&mut self, batches: &[Matched]) -> io::Result<()> {
-        for (batch, record) in batches.iter().flat_map(|batch| batch.records.iter().map(move |record| (batch, record)))
-        {
+        for (batch, record) in lines::all_in(batches) {
             let has_begun = std::mem::replace(&mut self.has_begun, true);
             match (self.is_json, has_begun) {
                 (true, false) => write!(self.out, "{{\"matches\":[\n{}", to_json(batch, record))?,

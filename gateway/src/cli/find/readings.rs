@@ -1,18 +1,17 @@
 //! Decides which readings of a key a command acts on. The text `4711`, the integer and an Avro record with that number
 //! can be one customer or three, and only the user knows.
 
-use super::lines;
+use super::{KeyArguments, lines};
 use crate::cli::CliError;
 use crate::cli::output::remark;
 use std::collections::BTreeMap;
-use waybill_admin::operations::search::{Found, Matched};
+use waybill_admin::operations::search::{Criteria, Found, KeyComparison, Matched};
 use waybill_protocol::text::plain;
 use waybill_types::plural::count;
 
 /// The name of the reading under which a key has exactly the given bytes.
 const EXACT: &str = "exact";
 const ALL: &str = "all";
-const RECORDS_LISTED: usize = 20;
 
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ReadingArguments {
@@ -23,9 +22,16 @@ pub(in crate::cli) struct ReadingArguments {
 }
 
 impl ReadingArguments {
-    /// Whether only the exact bytes are wanted, so that other keys need not be understood.
-    pub fn is_exact(&self) -> bool {
-        self.reading == [EXACT]
+    /// Returns the criteria with which to search for a key.
+    pub fn criteria(&self, key: &KeyArguments, for_erasure: bool) -> Criteria {
+        let key_comparison = match key.comparison() {
+            // Other keys need not be understood then.
+            _ if self.reading == [EXACT] => KeyComparison::Exact,
+            // An erasure must know of the same key under another schema id, or it would leave those records.
+            KeyComparison::Exact if for_erasure => KeyComparison::Alike,
+            comparison => comparison,
+        };
+        Criteria { key: key.key(), key_comparison, ..Criteria::default() }
     }
 
     /// Keeps the matches under the chosen readings, and makes neighbours of the others. Without a choice, it lists the
@@ -37,7 +43,7 @@ impl ReadingArguments {
         undone: &str,
     ) -> Result<(), CliError> {
         let mut by_reading = BTreeMap::<_, Vec<_>>::new();
-        for (batch, record) in batches.iter().flat_map(|batch| batch.records.iter().map(move |it| (batch, it))) {
+        for (batch, record) in lines::all_in(batches) {
             by_reading.entry(reading_of(record)).or_default().push((batch, record));
         }
         if self.reading.is_empty() {
@@ -83,10 +89,6 @@ fn as_word(name: &str) -> String {
 fn list(by_reading: &BTreeMap<String, Vec<(&Matched, &Found)>>) {
     for (name, records) in by_reading {
         remark(&plain(&format!("--reading {name} matches {}:", count(records.len(), "record"))));
-        remark(&lines::COLUMNS.heading());
-        records.iter().take(RECORDS_LISTED).for_each(|(batch, record)| remark(&lines::line(batch, record)));
-        if records.len() > RECORDS_LISTED {
-            remark(&format!("and {} more, which `waybill find` shows", records.len() - RECORDS_LISTED));
-        }
+        lines::list(records);
     }
 }

@@ -3,7 +3,7 @@
 use super::EraseArguments;
 use super::last_preview::LastPreview;
 use crate::cli::confirm::{Plan, Repeated};
-use crate::cli::find::{Matches, lines};
+use crate::cli::find::{self, Matches, lines};
 use crate::cli::output::{complain, remark};
 use crate::cli::remote::{Purpose, RemoteError};
 use crate::cli::{CliError, Output};
@@ -22,7 +22,7 @@ pub(super) async fn erase(arguments: &EraseArguments, out: &Output) -> Result<()
     let reason = reason.as_deref().unwrap_or_default();
     check_reason(reason).map_err(CliError::usage)?;
     let mut remote = node.connect_for(Purpose::Operating).await?.telling(out);
-    let Matches { batches, owner, progress } = by_key.search(&mut remote, topic, true, "nothing is erased").await?;
+    let Matches { batches, owner, progress } = by_key.search(&mut remote, topic, find::Purpose::Erasure).await?;
     out.name_topics();
     show(&batches, out)?;
     let ranges = ranges(&batches);

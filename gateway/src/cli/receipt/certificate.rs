@@ -1,8 +1,8 @@
 //! Writes HTML certificates for `--html` and `waybill receipt certificate`, and the page that checks them for
 //! `waybill receipt checker`.
 
-use super::{by_key, saved, schemas};
-use crate::cli::find::KeyArguments;
+use super::cut::CutArguments;
+use super::{saved, schemas};
 use crate::cli::output;
 use crate::cli::output::{path, remark};
 use crate::cli::remote::{Remote, malformed};
@@ -14,9 +14,9 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 use waybill_admin::operations::receipts::SignedGenesis;
-use waybill_ledger::genesis::Agreement;
+use waybill_ledger::genesis::{Agreement, Genesis};
 use waybill_protocol::batch::read_for_receipt;
-use waybill_receipts::receipt::Arrived;
+use waybill_receipts::receipt::{self, Arrived, Content, Story};
 use waybill_web::certificate::{self, Mark, RECEIPT_BYTES_MAX};
 
 #[derive(Debug, clap::Args)]
@@ -29,10 +29,7 @@ pub(in crate::cli) struct CertificateArguments {
     #[command(flatten)]
     dir: DirArgument,
     #[command(flatten)]
-    key: KeyArguments,
-    /// Confirm that the page may contain the other records of the key's batches. Whoever has it can read them.
-    #[arg(long, requires = "keyed")]
-    whole_batches: bool,
+    chosen: CutArguments,
     /// A receipt with the schemas that the records name. Can be repeated. Those in the receipt's archive are found anyway.
     #[arg(long, value_name = "FILE")]
     schemas: Vec<PathBuf>,
@@ -71,21 +68,34 @@ pub(super) fn remark_on_name(output: &Path, is_certificate: bool) {
 }
 
 pub(super) fn of_receipt(
-    CertificateArguments { file, genesis, dir, key, whole_batches, schemas, output }: &CertificateArguments,
+    CertificateArguments { file, genesis, dir, chosen, schemas, output }: &CertificateArguments,
     out: &Output,
 ) -> Result<(), CliError> {
     let genesis = dir.genesis(genesis.as_deref())?;
-    let (receipt, marks) = match key.key() {
-        Some(key) => by_key::part_of(file, &genesis, &key, *whole_batches)?,
-        None => (read(file)?, Vec::new()),
-    };
+    let (receipt, marks) =
+        if chosen.is_given() { chosen.cut(file, &genesis, schemas)? } else { (read(file)?, Vec::new()) };
     let agreement = Agreement::load(&genesis)?;
     let schemas = schemas::from_files(file, schemas, &receipt, &agreement.genesis, &marks)?;
     let page = page_of(&receipt, &schemas, &agreement, &marks)?;
     // Only the owner may read the page, because it may contain records, like the file that an export writes.
     let created = output::create(output, output::FOR_OWNER);
     created.and_then(|mut file| file.write_all(page.as_bytes())).map_err(|error| CliError::file(output, error))?;
-    saved("certificate", page.len() as u64, output, out)
+    saved("certificate", page.len() as u64, output, out)?;
+    if let records @ 2.. = records_in(&receipt, &agreement.genesis)? {
+        let advice = if chosen.is_given() { "" } else { " --offset, --key or --text chooses some of them." };
+        remark(&format!("WARNING: anybody who has {} can read its {records} records.{advice}", output.display()));
+    }
+    Ok(())
+}
+
+fn records_in(receipt: &[u8], genesis: &Genesis) -> Result<usize, CliError> {
+    let count = |story: Story| match story.content {
+        Some(Content::Sent(records) | Content::Rewritten(records)) => records.len(),
+        Some(Content::File(_)) | None => 0,
+    };
+    let stories = receipt::stories(receipt, genesis);
+    let all = stories.and_then(|stories| stories.reading(read_for_receipt).map(|story| story.map(count)).sum());
+    all.map_err(|error| CliError::CheckFailed(error.to_string()))
 }
 
 pub(super) fn checker(CheckerArguments { output }: &CheckerArguments, out: &Output) -> Result<(), CliError> {

@@ -1,7 +1,7 @@
 //! Downloads content from a node for `receipt export --with-content`, `file receipt` and `file get --own-copy`. These
 //! commands log in as a user.
 
-use super::by_key::Keyed;
+use super::searched::Searched;
 use super::{EXPORT_PAUSE, EXPORT_TIMEOUT, ExportArguments, certificate, saved};
 use crate::cli::output::{self, remark, word};
 use crate::cli::remote::{Remote, RemoteError, from_json, malformed};
@@ -84,14 +84,14 @@ pub(super) async fn of_records(arguments: &ExportArguments, out: &Output) -> Res
     let bound = |given: &Option<u64>| offset.or(given.map(|given| given.try_into().unwrap_or(Offset::MAX)));
     let offsets = (bound(from).unwrap_or(0), bound(to).unwrap_or(Offset::MAX));
     let mut remote = node.connect().await?.telling(out);
-    let keyed = Keyed::find(arguments, &mut remote).await?;
+    let searched = Searched::find(arguments, &mut remote).await?;
     let request = OfRecords {
         topic: topic.clone(),
         partition: *partition,
         offsets,
         receiver: receiver.as_ref().map(OrgId::to_string),
         whole_batches: *whole_batches,
-        only: keyed.as_ref().map(Keyed::listed),
+        only: searched.as_ref().map(Searched::listed),
     };
     let deadline = Instant::now() + EXPORT_TIMEOUT;
     let (spool, Exported { records, without_content, .. }, _) = loop {
@@ -100,18 +100,23 @@ pub(super) async fn of_records(arguments: &ExportArguments, out: &Output) -> Res
             done => break done?,
         }
     };
-    if let Some(keyed) = &keyed {
-        keyed.check(records)?;
-        if !keyed.with_content {
-            save(spool, output, &format!("receipt for {} of {topic}", count(keyed.offsets().count(), "offset")), out)?;
+    if let Some(searched) = &searched {
+        searched.check(records)?;
+        if !searched.with_content {
+            save(
+                spool,
+                output,
+                &format!("receipt for {} of {topic}", count(searched.offsets().count(), "offset")),
+                out,
+            )?;
             remark("It shows neither keys nor values. --with-content adds those.");
             return Ok(());
         }
     }
     if arguments.html {
         let of_match = |(partition, offset)| Mark { partition: Some(partition), first: offset, last: offset };
-        let marks = match &keyed {
-            Some(keyed) => keyed.offsets().map(of_match).collect(),
+        let marks = match &searched {
+            Some(searched) => searched.offsets().map(of_match).collect(),
             None => vec![Mark { partition: *partition, first: offsets.0, last: offsets.1 }],
         };
         certificate::wrap(&mut remote, topic, &spool, &marks).await?;

@@ -1,22 +1,21 @@
 //! Finds the schemas that a certificate's records name: at a node, or else in files.
 
+use super::archive;
 use crate::cli::CliError;
 use crate::cli::output::remark;
 use crate::cli::remote::{Remote, RemoteError, from_json};
 use bytes::Bytes;
 use hyper::StatusCode;
 use std::fs::{self, File};
-use std::io;
 use std::path::{Path, PathBuf};
 use waybill_admin::dispatch::Request;
 use waybill_admin::operations::receipts::OfSchemas;
 use waybill_admin::wire::Hex;
 use waybill_ledger::genesis::Genesis;
-use waybill_ledger::state_machine::schema_topic_name;
+use waybill_ledger::state_machine::{Topic, schema_topic_name};
 use waybill_protocol::batch::{RecordPart, read_for_receipt};
 use waybill_protocol::text::plain;
 use waybill_receipts::receipt::{Arrived, VerifyError};
-use waybill_receipts::statement::GENESIS_FILE;
 use waybill_web::certificate::{FoundSchemas, Mark, WantedSchemas, schemas_in};
 
 /// Asks a node for the receipts of the schemas that the marked records of a receipt name.
@@ -47,8 +46,7 @@ pub(super) async fn from_node(
     narrowed(&wanted, &receipts, genesis, "The topic does not share it, or the node cannot get it")
 }
 
-/// Looks for those receipts offline: in `file` if that is a certificate, in the `named` files, and in the receipt
-/// archive that `file` lies in.
+/// Looks for those receipts offline, as [`of_topic`] does.
 pub(super) fn from_files(
     file: &Path,
     named: &[PathBuf],
@@ -57,14 +55,27 @@ pub(super) fn from_files(
     marks: &[Mark],
 ) -> Result<Vec<Bytes>, CliError> {
     let Some(wanted) = wanted(receipt, genesis, marks)? else { return Ok(Vec::new()) };
+    let advice = format!("If you have receipts named *{}*, add them with --schemas", stem(&wanted.topic));
+    narrowed(&wanted, &of_topic(file, named, &wanted.topic)?, genesis, &advice)
+}
+
+/// Reads the receipts of a topic's schemas, unverified: from `file` if that is a certificate, from the `named` files, and
+/// from the receipt archive that `file` lies in.
+pub(super) fn of_topic(file: &Path, named: &[PathBuf], topic: &Topic) -> Result<Vec<Bytes>, CliError> {
     let opened = File::open(file).map_err(|error| CliError::file(file, error))?;
     let page = Arrived::read(opened).map_err(invalid)?.page;
     let mut receipts = page.as_ref().map(schemas_in).transpose().map_err(invalid)?.unwrap_or_default();
-    let stem = format!("-{}.{}-p0-", wanted.topic.owner, schema_topic_name(wanted.topic.id));
-    for path in named.iter().chain(&archived(file, &stem).map_err(|error| CliError::file(file, error))?) {
+    let stem = stem(topic);
+    let archived = archive::files_beside(file, |name| name.contains(&stem) && name.ends_with(".receipt"))?;
+    for path in named.iter().chain(&archived) {
         receipts.push(fs::read(path).map_err(|error| CliError::file(path, error))?.into());
     }
-    narrowed(&wanted, &receipts, genesis, &format!("If you have receipts named *{stem}*, add them with --schemas"))
+    Ok(receipts)
+}
+
+/// The part that the names of all archived receipts of a topic's schemas have in common.
+fn stem(topic: &Topic) -> String {
+    format!("-{}.{}-p0-", topic.owner, schema_topic_name(topic.id))
 }
 
 /// Returns `None` if the marked records name no schema.
@@ -72,31 +83,6 @@ fn wanted(receipt: &[u8], genesis: &Genesis, marks: &[Mark]) -> Result<Option<Wa
     let wanted = WantedSchemas::of(receipt, genesis, marks, read_for_receipt);
     let wanted = wanted.map_err(|error| CliError::CheckFailed(error.to_string()))?;
     Ok((!wanted.named.is_empty()).then_some(wanted))
-}
-
-/// Lists the receipts with `stem` in their names, on all days of the archive that has `file`. A file outside an archive
-/// has none.
-fn archived(file: &Path, stem: &str) -> io::Result<Vec<PathBuf>> {
-    let file = std::path::absolute(file)?;
-    let Some(archive) = file.ancestors().nth(2).filter(|folder| folder.join(GENESIS_FILE).is_file()) else {
-        return Ok(Vec::new());
-    };
-    let mut found = Vec::new();
-    for day in fs::read_dir(archive)? {
-        let day = day?;
-        // A day's folder begins with its year. Others, such as `lost+found`, may well be closed to us.
-        if !day.file_name().as_encoded_bytes().first().is_some_and(u8::is_ascii_digit) || !day.path().is_dir() {
-            continue;
-        }
-        for entry in fs::read_dir(day.path())? {
-            let name = entry?.file_name();
-            if name.to_str().is_some_and(|name| name.contains(stem) && name.ends_with(".receipt")) {
-                found.push(day.path().join(name));
-            }
-        }
-    }
-    found.sort();
-    Ok(found)
 }
 
 /// Keeps the wanted schemas, and says which values stay undecoded. It is silent on keys, since a key that is a number
@@ -111,6 +97,6 @@ fn narrowed(wanted: &WantedSchemas, all: &[Bytes], genesis: &Genesis, advice: &s
     Ok(receipts)
 }
 
-fn invalid(error: VerifyError) -> CliError {
+pub(super) fn invalid(error: VerifyError) -> CliError {
     CliError::CheckFailed(format!("a receipt of schemas cannot be used: {error}"))
 }

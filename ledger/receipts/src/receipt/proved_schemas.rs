@@ -3,7 +3,7 @@
 use super::{Content, ReadBatch, Story, VerifyError, stories_with};
 use std::collections::BTreeMap;
 use waybill_ledger::genesis::Genesis;
-use waybill_ledger::state_machine::{described_by, registry_in};
+use waybill_ledger::state_machine::{Topic, described_by, registry_in};
 use waybill_reading::Schemas;
 use waybill_types::content::Record;
 use waybill_types::{NetworkChange, OrgId, TopicId};
@@ -58,6 +58,11 @@ impl ProvedSchemas {
     /// Whether there is no schema of any topic.
     pub fn is_empty(&self) -> bool {
         self.by_topic.is_empty()
+    }
+
+    /// Keeps only the schemas of one topic.
+    pub fn into_those_of(mut self, topic: &Topic) -> Schemas {
+        self.by_topic.remove(&(topic.owner.clone(), topic.id)).unwrap_or_default()
     }
 
     /// The schemas of a story's topic. Those of other topics never decode its records.

@@ -1,0 +1,133 @@
+//! Tests that one order of a large batch is proved alone: at a node, from a receipt archive, and in a browser. The orders
+//! are invented.
+
+use std::fs;
+use std::path::PathBuf;
+
+use serde_json::json;
+use waybill_compat_tests::companies::Machine;
+use waybill_compat_tests::records::Record;
+use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::{disk, turn};
+
+use super::browsers::{GOOD, REFUSED, Reader};
+use super::{BOTH_SIGNED, Companies, configure, edits, has, json};
+
+const ORDERS: std::ops::Range<i64> = 4600..4900;
+const UNDISCLOSED: &str = "This was sent together with 299 other records, of which this file discloses nothing.";
+
+/// An EDIFACT order in Latin-1, with its number as a Long key. Only order 4711 is Müller's.
+fn order(number: i64) -> Record {
+    let buyer: &[u8] = if number == 4711 { b"M\xfcller GmbH" } else { b"Neighbour Ltd" };
+    let start = format!("UNH+1+ORDERS:D:96A:UN'BGM+220+{number}'DTM+137:20270109:102'NAD+BY+++");
+    let value = [start.as_bytes(), buyer, b"'LIN+1++BOLT-M8:SA'QTY+21:40'MOA+86:1499.40'UNT+8+1'"].concat();
+    Record { key: Some(number.to_be_bytes().into()), value: Some(value), ..Record::default() }
+}
+
+impl Companies {
+    fn send_large_batch(&self, topic: &str, settings: &super::Settings, codec: &str) {
+        self.send(topic, settings, &[("compression.type", codec)], &Vec::from_iter(ORDERS.map(order)));
+    }
+}
+
+/// Checks that a certificate proves order 4711 by both signatures, and has nothing of the others.
+#[track_caller]
+fn assert_only_4711(machine: &Machine, name: &str) {
+    let page = fs::read_to_string(machine.path(name)).unwrap();
+    assert!([BOTH_SIGNED, UNDISCLOSED, "BGM+220+4711"].iter().all(|text| page.contains(text)), "{page}");
+    let receipt = edits::block(&page, "receipt");
+    assert!(has(&receipt, "BGM+220+4711") && !has(&receipt, "Neighbour") && !page.contains("Neighbour"));
+    assert!(machine.says(&format!("receipt verify {name}")).contains("page is unchanged"));
+    let stories = json(&machine.run(&format!("receipt verify {name} --json")))["stories"].take();
+    let [story] = &stories.as_array().unwrap()[..] else { panic!("{stories}") };
+    assert_eq!(
+        json!([story["first_offset"], story["last_offset"], story["content"]["chosen_from"]]),
+        json!([111, 111, 300])
+    );
+}
+
+#[test]
+fn one_order_of_a_large_batch_is_chosen_by_offset_key_or_text() {
+    let _turn = turn::take();
+    let companies = Companies::start();
+    let Companies { acme, globex } = &companies;
+    configure(globex, "[receipt.archive]\npath = '../archive'\ncontent = true\ninterval.ms = 200");
+    globex.node().reload();
+    companies.send_large_batch("orders", &[], "none");
+    let choices = ["--partition 0 --offset 111", "--key 4711", "--text Müller", "--text MÜLLER --ignore-case"];
+    for choice in choices {
+        companies.export(&format!("receipt export orders {choice}"), "order.html", BOTH_SIGNED);
+        assert_only_4711(acme, "order.html");
+    }
+    acme.refuses(
+        "receipt export orders --text Meier --html -o other.html",
+        "no record that was searched has this text",
+    );
+    assert_eq!(acme.run("receipt export orders --text Müller --key 4711 -o other.receipt").status.code(), Some(2));
+
+    let archive = globex.path("archive");
+    let archived = |extension: &str| -> Vec<PathBuf> {
+        let files = if archive.exists() { disk::files(&archive) } else { Vec::new() };
+        files.into_iter().filter(|file| file.extension().is_some_and(|it| it == extension)).collect()
+    };
+    let has_orders = |file: &PathBuf| has(&fs::read(file).unwrap(), "Neighbour");
+    let receipt = eventually("the batch is archived", LIMIT, || archived("receipt").into_iter().find(has_orders));
+    let cut = |receipt: &str, choice: &str| {
+        format!(
+            "receipt certificate {receipt} {choice} --genesis {} -o cut.html",
+            archive.join("genesis.json").display()
+        )
+    };
+    let receipt = receipt.to_str().unwrap();
+    eventually("both roots are archived", LIMIT, || {
+        globex.run(&cut(receipt, "--key 4711")).status.success().then_some(())
+    });
+
+    // No node runs any more, and the roots are in another day's folder.
+    let Companies { mut acme, mut globex } = companies;
+    acme.terminate();
+    globex.terminate();
+    let later = archive.join("2099-01-01-node2");
+    fs::create_dir(&later).unwrap();
+    archived("roots").iter().for_each(|file| fs::rename(file, later.join(file.file_name().unwrap())).unwrap());
+    for choice in choices.into_iter().chain(["--offset 111"]) {
+        globex.says(&cut(receipt, choice));
+        assert_only_4711(&globex, "cut.html");
+    }
+    globex.refuses(&cut(receipt, "--offset 300"), "shows no record at offset 300");
+    globex.refuses(&cut(receipt, "--text Meier"), "shows no record with this text");
+    let whole = globex.says(&cut(receipt, ""));
+    assert!(whole.contains("can read its 300 records. --offset, --key or --text chooses"), "{whole}");
+
+    // A certificate of some records is cut further without any roots beside it.
+    globex.says(&cut(receipt, "--text BGM+220+471"));
+    fs::rename(globex.path("cut.html"), globex.path("ten.html")).unwrap();
+    globex.says(&cut("ten.html", "--key 4711"));
+    assert_only_4711(&globex, "cut.html");
+
+    fs::copy(receipt, globex.path("alone.receipt")).unwrap();
+    globex.refuses(&cut("alone.receipt", "--key 4711"), "by --roots: add --whole-batches to include the 299 records");
+    let named = String::from_iter(archived("roots").iter().map(|file| format!(" --roots {}", file.display())));
+    globex.says(&cut("alone.receipt", &format!("--key 4711{named}")));
+    assert_only_4711(&globex, "cut.html");
+    globex.says(&cut("alone.receipt", "--key 4711 --whole-batches"));
+    assert!(fs::read_to_string(globex.path("cut.html")).unwrap().contains("also contains 299 other records"));
+}
+
+impl Reader {
+    pub fn one_order_of_a_large_batch_is_shown_alone(&self) {
+        let sealed = [("waybill.sealing", "key-on-receipt")];
+        for (topic, settings, codec) in [("edifact", &[][..], "zstd"), ("edifact-sealed", &sealed, "lz4")] {
+            self.companies.send_large_batch(topic, settings, codec);
+            let page = self.companies.export(&format!("receipt export {topic} --key 4711"), "alone.html", BOTH_SIGNED);
+            let said =
+                [GOOD, BOTH_SIGNED, UNDISCLOSED, "received the record with the key 4711 from", "NAD+BY+++Müller GmbH'"];
+            self.both_say("alone.html", &said);
+            self.prints_on_one_sheet("alone.html");
+
+            self.companies.write("changed.html", edits::in_receipt(&page, b"1499.40", b"9499.40"));
+            self.both_say("changed.html", &[REFUSED, "its records are not what acme signed"]);
+            assert!(!self.opened("changed.html").contains("499.40"));
+        }
+    }
+}
