@@ -159,10 +159,10 @@ fn every_verifier_takes_a_certificate_from_0_4() {
         &["receipt", "certificate", "order.receipt", "--genesis", "genesis.json", "-o", "old.html"],
     );
 
-    let verified = run(&binary::waybill(), &["receipt", "verify", "old.html", "--genesis", "genesis.json"]);
+    let verified = run(binary::waybill(), &["receipt", "verify", "old.html", "--genesis", "genesis.json"]);
     assert!(verified.stderr.contains("PAGE NOT CHECKED"), "{verified:?}");
     run(Path::new("python3"), &["-S", "-B", PYTHON_VERIFIER, "old.html", "--genesis", "genesis.json"]);
-    run(&binary::waybill(), &["receipt", "checker", "-o", "checker.html"]);
+    run(binary::waybill(), &["receipt", "checker", "-o", "checker.html"]);
     let browser = Browser::start();
     open(&browser, &signed.path("checker.html"));
     browser.choose("Drop a certificate", signed.path("old.html").to_str().unwrap());

@@ -33,7 +33,8 @@ pub(in crate::cli) struct CertificateArguments {
     /// Confirm that the page may contain the other records of the key's batches. Whoever has it can read them.
     #[arg(long, requires = "keyed")]
     whole_batches: bool,
-    /// A receipt with the schemas that the records name. Can be repeated. Those in the receipt's archive are found anyway.
+    /// A receipt with the schemas that the records name. Can be repeated. Those in the receipt's archive are found
+    /// anyway.
     #[arg(long, value_name = "FILE")]
     schemas: Vec<PathBuf>,
     /// The page to write.

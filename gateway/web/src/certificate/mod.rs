@@ -9,8 +9,8 @@
 //! ```
 //!
 //! # Invariants
-//! - The page depends only on the receipts, the signed genesis and the marks, so a verifier can detect edits by [writing
-//!   it again](compare).
+//! - The page depends only on the receipts, the signed genesis and the marks, so a verifier can detect edits by
+//!   [writing it again](compare).
 //! - The checker parses the same receipt as `waybill receipt verify`. The context repeats no fact of the receipt, and
 //!   everything in it except the marks can be verified.
 //! - Where scripts run, the page shows no content that its script has not checked.
@@ -140,7 +140,7 @@ impl Context {
     const BLOCK: &str = "waybill-context";
 }
 
-/// Verifies a receipt, and returns its certificate. `schemas` are the receipts of the schemas that it is to carry.
+/// Verifies a receipt, and returns its certificate. `schemas` are the receipts of the schemas to carry.
 pub fn write(
     receipt: &[u8],
     schemas: &[Bytes],
@@ -152,7 +152,8 @@ pub fn write(
     assemble(receipt, schemas, &agreement.genesis, signatures, marks, read)
 }
 
-/// Verifies the schemas that a page carries, and checks that the page has not been edited since its export. Line ends and empty lines do not count.
+/// Verifies the schemas that a page carries, and checks that the page has not been edited since its export. Line
+/// ends and empty lines do not count.
 pub fn compare(page: &Page, genesis: &Genesis, read: ReadBatch) -> Result<Wording, VerifyError> {
     fn lines(text: &str) -> impl Iterator<Item = &str> {
         text.lines().filter(|line| !line.is_empty() && document::release_in(line).is_none())

@@ -127,9 +127,10 @@ function recordPart(record, { ledger }, kind, registry, room) {
   return element(
     `div.record.${kind}`,
     element("p", label("Key"), " ", textOf(key), " ", nameOf(key), saving(key, "Save the key", "key")),
-    headers.map(({ name, value }, index) =>
-      element("p", label("Header"), " ", textOf(name), ": ", textOf(value), " ", nameOf(value), saving(value, "Save the header", `header-${index + 1}`)),
-    ),
+    headers.map(({ name, value }, index) => {
+      const save = saving(value, "Save the header", `header-${index + 1}`);
+      return element("p", label("Header"), " ", textOf(name), ": ", textOf(value), " ", nameOf(value), save);
+    }),
     element(
       "p",
       label("Content"),

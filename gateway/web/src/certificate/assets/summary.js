@@ -25,7 +25,7 @@ export function summaryPart(certificate) {
   const receivers = [...new Set(signers)].filter((org) => batches.every((batch) => hasSignedForAll(batch, org)));
   const signedMs = receivers.flatMap((org) => batches.map((batch) => firstSignedMs(batch, org)));
   const when = days([...batches.map(({ sent }) => sent.timeMs), ...signedMs]);
-  const aborted = batches.some(isAborted) && (batches.every(isAborted) ? ", in a transaction that was ABORTED" : ", partly in a transaction that was ABORTED");
+  const aborted = batches.some(isAborted) && `, ${batches.every(isAborted) ? "" : "partly "}in a transaction that was ABORTED`;
   const what = subject(certificate);
 
   /** @type {(Child | Child[])[]} */
