@@ -25,7 +25,7 @@ fn order(number: i64) -> Record {
 }
 
 impl Companies {
-    fn send_large_batch(&self, topic: &str, settings: &super::Settings, codec: &str) {
+    fn send_large_batch(&self, topic: &str, settings: &super::Settings, codec: &'static str) {
         self.send(topic, settings, &[("compression.type", codec)], &Vec::from_iter(ORDERS.map(order)));
     }
 }

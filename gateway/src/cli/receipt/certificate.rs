@@ -30,7 +30,8 @@ pub(in crate::cli) struct CertificateArguments {
     dir: DirArgument,
     #[command(flatten)]
     chosen: CutArguments,
-    /// A receipt with the schemas that the records name. Can be repeated. Those in the receipt's archive are found anyway.
+    /// A receipt with the schemas that the records name. Can be repeated. Those in the receipt's archive are found
+    /// anyway.
     #[arg(long, value_name = "FILE")]
     schemas: Vec<PathBuf>,
     /// The page to write.

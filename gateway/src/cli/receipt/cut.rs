@@ -116,7 +116,8 @@ impl CutArguments {
         }
         batches.sort_by_key(|batch| (batch.partition, batch.first));
         if in_doubt > 0 {
-            let (records, verb) = (count(in_doubt, "record"), agreeing(in_doubt, "was", "were"));
+            let records = count(in_doubt, "record");
+            let verb = agreeing(in_doubt, "was", "were");
             remark(&format!("The search is not complete: {records} {verb} not understood, and may match too."));
         }
         Ok((part, batches))
@@ -190,8 +191,7 @@ impl Source<'_> {
         let receipts = receipts.iter().map(Bytes::as_ref);
         let proved = ProvedSchemas::verify(receipts, &self.genesis, &self.changes, read_for_receipt);
         let schemas = Arc::new(proved.map_err(schemas::invalid)?.into_those_of(topic));
-        // No files can show that a topic has no further schemas.
-        Ok(Matcher::new(criteria, ForReading { schemas, are_some_missing: true }, topic.has_files()))
+        Ok(Matcher::new(criteria, ForReading { schemas, ..ForReading::default() }, topic.has_files()))
     }
 
     /// Keeps some batches of `input`, which has come from the file at `path`.
