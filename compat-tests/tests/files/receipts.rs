@@ -91,7 +91,10 @@ impl Story {
         assert!(self.receipt() == before, "a refusal leaves the earlier file");
         let exported = self.export("globex", "plain --partition 0 --offset 1 --whole-batches").expect_success("export");
         assert!(exported.stderr.contains("erasure does not affect it"), "{}", exported.stderr);
-        self.says("", &format!("offset 0: key \"k\", value {:?}", value(0)));
+        self.says(
+            "",
+            &format!("offset 0:\n    key [UTF-8 text]\n      | k\n    value [UTF-8 text]\n      | {}\n", value(0)),
+        );
 
         for (topic, _) in topics {
             for offsets in ["1-2", "5-6", "9"] {
