@@ -172,8 +172,8 @@ pub(crate) async fn charge_read(broker: &Broker, session: &Session, topic: Topic
     sleep(broker.quotas.charge(&session.context, QuotaKey::ConsumerByteRate, bytes)).await;
 }
 
-/// Exports the receipt of the record at an offset, alone or with its whole batch, if the organisation has sent or signed
-/// for that batch. Nothing is pulled from partners.
+/// Exports the receipt of the record at an offset, alone or with its whole batch, if the organisation has sent or
+/// signed for that batch. Nothing is pulled from partners.
 pub async fn export_own_record(
     broker: &Broker,
     session: &Session,

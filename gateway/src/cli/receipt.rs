@@ -14,6 +14,7 @@ use super::client::{Preferred, Target, download};
 use super::find::{ByKeyArguments, TextArguments};
 use super::output::{self, Stdout, remark};
 use super::{CliError, DirArgument, NodeArguments, Output, runtime, unwritten};
+use bytes::Bytes;
 use compare::Comparison;
 use hyper::StatusCode;
 use saving::Saving;
@@ -28,9 +29,9 @@ use waybill_ledger::genesis::{Agreement, Genesis};
 use waybill_protocol::batch::read_for_receipt;
 use waybill_receipts::receipt;
 use waybill_receipts::receipt::{Arrived, ProvedSchemas, RequiredRoots, Story, Summary, VerifyError};
-use waybill_types::NetworkChange;
 use waybill_types::OrgId;
 use waybill_types::card::Fingerprint;
+use waybill_web::certificate::schemas_in;
 
 /// How long an export waits for a certified checkpoint that covers the evidence.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -146,7 +147,12 @@ pub(super) fn run(command: &ReceiptCommand, out: &Output) -> Result<(), CliError
     let mut file = BufReader::new(File::open(&arguments.file).map_err(unreadable)?);
     let remedy = receipt::remedy_if_converted(file.fill_buf().map_err(unreadable)?);
     let (genesis, changes) = Genesis::load_with_changes(&arguments.genesis()?)?;
-    let schemas = arguments.schemas(&genesis, &changes)?;
+    let named_schemas = arguments.read_schemas()?;
+    let prove = |carried: &[Bytes]| {
+        let receipts = named_schemas.iter().chain(carried).map(Bytes::as_ref);
+        ProvedSchemas::verify(receipts, &genesis, &changes, read_for_receipt)
+    };
+    let schemas = prove(&[]).map_err(schemas::invalid)?;
     let mut saving = arguments.save.as_deref().map(Saving::begin).transpose()?;
     out.claim();
     let mut stdout = BufWriter::new(Stdout);
@@ -164,6 +170,9 @@ pub(super) fn run(command: &ReceiptCommand, out: &Output) -> Result<(), CliError
     let mut wording = None;
     let verdict = match opened {
         Ok((mut stories, page)) => {
+            // If the schemas that a certificate carries do not hold, the comparison of its page below says so.
+            let with_carried = page.as_ref().and_then(|page| schemas_in(page).and_then(|it| prove(&it)).ok());
+            let schemas = with_carried.unwrap_or(schemas);
             let compared = || match (stories.next(), &mut comparison) {
                 (Some(story), Some(comparison)) => Some(story.inspect(|story| comparison.add(story))),
                 (None, Some(comparison)) => comparison.verdict().err().map(Err),
@@ -209,12 +218,9 @@ impl VerifyArguments {
         Ok(RequiredRoots::new(&self.require_root, &agreement))
     }
 
-    /// Verifies the receipts of `--schemas`.
-    fn schemas(&self, genesis: &Genesis, changes: &[NetworkChange]) -> Result<ProvedSchemas, CliError> {
-        let read = |path: &PathBuf| std::fs::read(path).map_err(|error| CliError::file(path, error));
-        let receipts = self.schemas.iter().map(read).collect::<Result<Vec<_>, _>>()?;
-        ProvedSchemas::verify(receipts.iter().map(Vec::as_slice), genesis, changes, read_for_receipt)
-            .map_err(|error| CliError::CheckFailed(format!("a receipt of --schemas cannot be used: {error}")))
+    fn read_schemas(&self) -> Result<Vec<Bytes>, CliError> {
+        let read = |path: &PathBuf| std::fs::read(path).map(Bytes::from).map_err(|error| CliError::file(path, error));
+        self.schemas.iter().map(read).collect()
     }
 
     fn genesis(&self) -> Result<PathBuf, CliError> {

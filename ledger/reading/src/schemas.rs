@@ -63,8 +63,8 @@ struct Reference {
 }
 
 impl Schemas {
-    /// Adds the value of a record of the topic's schema topic, which is JSON with the field names of Confluent's API. If
-    /// two schemas have the same id, the one that was added first counts.
+    /// Adds the value of a record of the topic's schema topic, which is JSON with the field names of Confluent's API.
+    /// If two schemas have the same id, the one that was added first counts.
     pub fn add(&mut self, stored: &[u8]) -> Result<(), serde_json::Error> {
         let stored: Stored = serde_json::from_slice(stored)?;
         let index = self.entries.len();

@@ -8,8 +8,8 @@ use waybill_types::{Digest, Offset, hex};
 /// The extension of a file with the parties' roots over single records.
 pub const ROOTS_EXTENSION: &str = ".roots";
 
-/// Names a file about these batches, without its extension. The hash of its bytes keeps a later file of the same offsets
-/// from replacing this one.
+/// Names a file about these batches, without its extension. The hash of its bytes keeps a later file of the same
+/// offsets from replacing this one.
 pub fn file_name(stem: &str, due: &[Due], bytes: &[u8]) -> String {
     let first = due.first().map_or(0, |due| due.batch.base_offset);
     let last = due.last().map_or(0, |due| *due.batch.offsets().end());

@@ -303,7 +303,8 @@ impl GlobalLedger {
         (row.tip.height > 0).then(|| row.tip.clone())
     }
 
-    /// The offset after the last batch in a ledger's whole blocks, all of which are certified. It is 0 if none are stored.
+    /// The offset after the last batch in a ledger's whole blocks, all of which are certified. It is 0 if none are
+    /// stored.
     pub fn certified_end(&self, ledger: LedgerId) -> Offset {
         self.head(ledger).map_or(0, |tip| tip.next_offset)
     }

@@ -1,5 +1,5 @@
-//! Tests that one order of a large batch is proved alone: at a node, from a receipt archive, and in a browser. The orders
-//! are invented.
+//! Tests that one order of a large batch is proved alone: at a node, from a receipt archive, and in a browser. The
+//! orders are invented.
 
 use std::fs;
 use std::path::PathBuf;

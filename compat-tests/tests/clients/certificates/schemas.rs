@@ -96,7 +96,8 @@ fn a_certificate_proves_the_schemas_of_its_record_and_has_no_others() {
     let page = companies.export(&format!("{EXPORT} orders"), "order.html", BOTH_SIGNED);
     assert!([CARRIED, DECODED, "(Avro, schema 7)"].iter().all(|text| page.contains(text)));
     assert!(!has(&edits::block(&page, "schemas"), "Unrelated"));
-    assert!(acme.says("receipt verify order.html").contains("page is unchanged"));
+    let verified = acme.says("receipt verify order.html");
+    assert!(verified.contains("page is unchanged") && verified.contains("\"total\": 1499.40"), "{verified}");
     acme.says("receipt certificate order.html -o again.html");
     assert!(fs::read_to_string(acme.path("again.html")).unwrap().contains(DECODED));
 

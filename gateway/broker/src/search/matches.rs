@@ -81,7 +81,7 @@ pub struct Found {
     /// The key in legible form. It is `None` if the key is null, or the node's release is 0.4 or earlier.
     #[serde(default)]
     pub key_reading: Option<Legible>,
-    /// The same for the value.
+    /// The value in legible form, if it is not null and the node sends it.
     #[serde(default)]
     pub value_reading: Option<Legible>,
     /// The reading under which the key has matched, unless it has exactly the wanted bytes.

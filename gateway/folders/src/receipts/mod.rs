@@ -256,8 +256,8 @@ impl Archive {
         self.broker.ledgers.consensus.global().topic_by_id(ledger.topic).filter(|known| !known.topic.is_at_home())
     }
 
-    /// Whether the archive's filter selects a topic. A schema topic goes with the topic that it describes, whose records
-    /// could not be read without it.
+    /// Whether the archive's filter selects a topic. A schema topic goes with the topic that it describes, whose
+    /// records could not be read without it.
     fn takes(&self, topic: &Topic) -> bool {
         let topics = &self.settings.topics;
         let is_named = |topic: &Topic| topics.matches(&topic.name) || topics.matches(&topic.full_name().to_string());

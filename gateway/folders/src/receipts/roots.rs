@@ -12,8 +12,8 @@ use waybill_receipts::archiving::{Cause, Cursor};
 use waybill_receipts::receipt::{ExportError, export_record_roots};
 use waybill_tasks::blocking;
 
-/// Writes the roots of the batches that are due, with all their other evidence so far. It writes nothing if no party has
-/// signed one, or if the archive has no content to cut.
+/// Writes the roots of the batches that are due, with all their other evidence so far. It writes nothing if no party
+/// has signed one, or if the archive has no content to cut.
 pub(super) async fn write(receipt: &Receipt<'_>, days: &mut Days, cursor: &mut Cursor) -> Result<(), Setback> {
     let Receipt { place, direction, .. } = receipt;
     let mut due = receipt.due.clone();

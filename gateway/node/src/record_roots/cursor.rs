@@ -143,7 +143,8 @@ impl Cursor {
         }
     }
 
-    /// Updates the node's gauges, which add up all partitions. This node has yet to read the blocks up to `last_height`.
+    /// Updates the node's gauges, which add up all partitions. This node has yet to read the blocks up to
+    /// `last_height`.
     pub fn report_backlog(&mut self, last_height: Height) {
         let now = [last_height.saturating_sub(self.height), self.missed.len() as u64];
         self.report(now);

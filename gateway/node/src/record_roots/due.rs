@@ -38,7 +38,7 @@ pub(super) struct Due {
 #[derive(Default)]
 struct Batches {
     by_offset: BTreeMap<Offset, Arc<BatchEntry>>,
-    /// Their size as they are stored.
+    /// The size of those batches as they are stored.
     bytes: u64,
 }
 

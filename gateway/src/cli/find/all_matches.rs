@@ -100,8 +100,8 @@ impl ByKeyArguments {
     /// Searches, and reports how far the search went. Fails if there is no match, or if a match may be missing and
     /// `--allow-incomplete` was not given.
     ///
-    /// It also fails until `--reading` says which matches count: for an erasure if any has other bytes than the key, and
-    /// otherwise if any has the key only as one of several fields.
+    /// It also fails until `--reading` says which matches count: for an erasure if any has other bytes than the key,
+    /// and otherwise if any has the key only as one of several fields.
     pub async fn search(&self, remote: &mut Remote, topic: &str, purpose: Purpose<'_>) -> Result<Matches, CliError> {
         let for_erasure = matches!(purpose, Purpose::Erasure);
         let by_key = self.readings.criteria(&self.key, for_erasure);

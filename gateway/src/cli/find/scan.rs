@@ -1,7 +1,7 @@
 //! Runs a search at a node, one step at a time, until it ends or reaches the command's limits.
 
 use crate::cli::output::remark;
-use crate::cli::remote::Remote;
+use crate::cli::remote::{Remote, RemoteError};
 use crate::cli::{CliError, dates};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::ffi::OsString;
@@ -18,11 +18,11 @@ const REPORT_EVERY: Duration = Duration::from_secs(10);
 #[derive(Debug, clap::Args)]
 #[group(id = "keyed", multiple = false)]
 pub(in crate::cli) struct KeyArguments {
-    /// The records with this key, in all partitions: as text, a number, a UUID or a field. In a topic of files, a file's
-    /// name.
+    /// The records with this key, in all partitions: as text, a number, a UUID or a field. In a topic of files, a
+    /// file's name.
     #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
     key: Option<OsString>,
-    /// The same for exactly these bytes, in hexadecimal.
+    /// The records whose key has exactly these bytes, in hexadecimal.
     #[arg(long, value_name = "HEX", value_parser = Data::from_hex)]
     key_hex: Option<Data>,
 }
@@ -91,7 +91,7 @@ impl Scan {
         }
         self.search.bytes_max = Some(self.bytes_max - before.bytes);
         self.search.matches_max = Some(self.matches_max - before.matches);
-        let step = remote.ask(&self.search).await.inspect_err(|_| self.report())?;
+        let step = self.ask(remote).await.inspect_err(|_| self.report())?;
         let progress = self.search.after.insert(step.progress.clone());
         self.bar.set_position(progress.percent());
         self.bar.set_message(format!(
@@ -104,6 +104,23 @@ impl Scan {
             self.reported = Instant::now();
         }
         Ok(Some(step))
+    }
+
+    /// A node of release 0.4 compares only exact bytes, and refuses the field that asks for more.
+    async fn ask(&mut self, remote: &mut Remote) -> Result<Step, RemoteError> {
+        const ONLY_EXACT: &str = "This node's release finds only keys with exactly these bytes";
+        match remote.ask(&self.search).await {
+            Err(RemoteError::Refused(reason)) if reason.contains("unknown field `key_comparison`") => {
+                if self.search.for_erasure {
+                    let remedy = "Upgrade it, or add --reading exact to erase only those";
+                    return Err(RemoteError::Refused(format!("{ONLY_EXACT}. {remedy}")));
+                }
+                self.suspend(|| remark(&format!("WARNING: {ONLY_EXACT}.")));
+                self.search.criteria.key_comparison = KeyComparison::Exact;
+                remote.ask(&self.search).await
+            }
+            answer => answer,
+        }
     }
 
     pub fn progress(&self) -> Progress {

@@ -1,5 +1,5 @@
-//! Cuts an existing receipt, such as one from the receipt archive, down to the records that `receipt certificate` is asked
-//! for. It needs no node.
+//! Cuts an existing receipt, such as one from the receipt archive, down to the records that `receipt certificate` is
+//! asked for. It needs no node.
 
 use super::{archive, schemas};
 use crate::cli::CliError;

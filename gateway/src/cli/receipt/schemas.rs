@@ -59,8 +59,8 @@ pub(super) fn from_files(
     narrowed(&wanted, &of_topic(file, named, &wanted.topic)?, genesis, &advice)
 }
 
-/// Reads the receipts of a topic's schemas, unverified: from `file` if that is a certificate, from the `named` files, and
-/// from the receipt archive that `file` lies in.
+/// Reads the receipts of a topic's schemas, unverified: from `file` if that is a certificate, from the `named` files,
+/// and from the receipt archive that `file` lies in.
 pub(super) fn of_topic(file: &Path, named: &[PathBuf], topic: &Topic) -> Result<Vec<Bytes>, CliError> {
     let opened = File::open(file).map_err(|error| CliError::file(file, error))?;
     let page = Arrived::read(opened).map_err(invalid)?.page;

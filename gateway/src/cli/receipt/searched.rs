@@ -1,5 +1,5 @@
-//! Implements `--key` and `--text` for `receipt export`: a search at the node chooses the offsets that go into a receipt,
-//! and the records that a certificate marks.
+//! Implements `--key` and `--text` for `receipt export`: a search at the node chooses the offsets that go into a
+//! receipt, and the records that a certificate marks.
 
 use super::ExportArguments;
 use crate::cli::CliError;

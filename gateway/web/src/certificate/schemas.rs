@@ -37,7 +37,7 @@ pub struct WantedSchemas {
 /// The schemas that were found for a certificate.
 #[derive(Debug, Default)]
 pub struct FoundSchemas {
-    /// Their receipts, for [`write`](super::write).
+    /// The receipts of those schemas, for [`write`](super::write).
     pub receipts: Vec<Bytes>,
     /// The wanted schemas that these receipts lack.
     pub missing: Vec<Named>,

@@ -29,8 +29,8 @@ impl Separators {
         }
     }
 
-    /// Reads the segment `ISA`, whose sixteenth element is one character and is followed by the terminator. Elements are
-    /// counted, because not every sender pads them to their fixed widths.
+    /// Reads the segment `ISA`, whose sixteenth element is one character and is followed by the terminator. Elements
+    /// are counted, because not every sender pads them to their fixed widths.
     pub(super) fn of_x12(text: &str) -> Option<Self> {
         let element = text.strip_prefix("ISA")?.chars().next().filter(|it| is_separator(*it))?;
         let (last, _) = text.chars().take(128).enumerate().filter(|(_, it)| *it == element).nth(15)?;

@@ -82,7 +82,7 @@ impl<'a> Builder<'a> {
     ) -> Option<Vec<usize>> {
         for descriptor in enums {
             self.names.entry(full_name(scope, descriptor.name())?).or_insert(Kind::Enum(self.schema.enums.len()));
-            // Of several names for one number, the first counts.
+            // The first name counts if a number has several.
             self.schema
                 .enums
                 .push(descriptor.value.iter().rev().map(|it| (it.number(), it.name().to_owned())).collect());

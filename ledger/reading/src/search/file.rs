@@ -34,8 +34,8 @@ impl FileSearch {
         FileSearch { matcher, window: Vec::new(), beginning: None, answer: Answer::No, settled_bytes: 0 }
     }
 
-    /// Goes on where an earlier search has [settled](Self::settled_bytes). `start` is the file's first bytes, which tell
-    /// its encoding and its syntax.
+    /// Goes on where an earlier search has [settled](Self::settled_bytes). `start` is the file's first bytes, which
+    /// tell its encoding and its syntax.
     pub fn resume(matcher: TextMatcher, start: &[u8]) -> Self {
         let mut first = FileSearch { window: start.to_vec(), ..Self::new(matcher) };
         first.search(false);
@@ -82,7 +82,8 @@ impl FileSearch {
         let window = &self.window[..];
         let is_first = self.beginning.is_none();
         let utf16 = self.beginning.map_or_else(|| Encoding::utf16_of(window), |beginning| beginning.utf16);
-        // A window can begin and end within a character. Up to three bytes are left to its neighbours, which overlap it.
+        // A window can begin and end within a character. Up to three bytes are left to its neighbours, which overlap
+        // it.
         let cuts = |is_whole: bool| if is_whole { 0..1 } else { 0..4 };
         let starts = cuts(is_first).step_by(if utf16.is_some() { 2 } else { 1 });
         let mut parts = starts

@@ -1,7 +1,8 @@
 //! This module compares keys by what they say. `4711` is the key of a record whose key is that text, that integer, or
 //! an Avro or Connect record with that value.
 //!
-//! Every reading of a key is tried, not only the one that is shown, because eight bytes can be both a text and a number.
+//! Every reading of a key is tried, not only the one that is shown, because eight bytes can be both a text and a
+//! number.
 
 use super::fields::Fields;
 use super::{Answer, comparable};

@@ -25,8 +25,8 @@ pub enum Answer {
     Yes,
 }
 
-/// Brings a text into the form in which it is compared. Accents are composed, so that `Mu` is not found in `Mü`. Case is
-/// folded through upper case, so that `ß` equals `SS`.
+/// Brings a text into the form in which it is compared. Accents are composed, so that `Mu` is not found in `Mü`. Case
+/// is folded through upper case, so that `ß` equals `SS`.
 fn comparable(text: &str, ignores_case: bool) -> Cow<'_, str> {
     match (text.is_ascii(), ignores_case) {
         (true, true) => text.to_ascii_lowercase().into(),

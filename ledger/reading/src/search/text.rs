@@ -15,6 +15,8 @@ const ESCAPE_LEVELS_MAX: usize = 3;
 /// Tracing and serialisers put binary ids into the headers of every record. Up to this size, a header that is not
 /// understood is taken for such an id.
 const BINARY_HEADER_BYTES_MAX: usize = 64;
+/// How a PDF, a ZIP file and a gzip file begin in Base64, in which electronic invoices carry their attachments.
+const EMBEDDED_FILES: [&str; 3] = ["JVBERi0", "UEsDBBQA", "H4sIAAAA"];
 
 /// Finds a text in any encoding, escaped or not, and with its accents composed or not.
 #[derive(Clone, Debug)]
@@ -70,7 +72,9 @@ impl TextMatcher {
             }
             Decoded::Id(_) => Answer::No,
             Decoded::Document(document) if self.is_in(&document.json, None) => Answer::Yes,
-            Decoded::Document(document) if document.has_opaque_field => Answer::NotUnderstood,
+            Decoded::Document(document) if document.has_opaque_field || embeds_file(&document.json) => {
+                Answer::NotUnderstood
+            }
             Decoded::Document(_) => Answer::No,
             Decoded::NotUnderstood => self.in_binary(part.bytes),
         }
@@ -82,7 +86,8 @@ impl TextMatcher {
         }
         // Windows-1252 is only a guess. Polish in Latin-2 passes for it, and then has other letters than were meant.
         let may_be_misread = text.encoding == Encoding::Windows1252 && !self.is_western;
-        let is_in_doubt = self.comparable.is_some() && (may_be_misread || has_unknown_entity(&text.chars));
+        let may_be_hidden = has_unknown_entity(&text.chars) || embeds_file(&text.chars);
+        let is_in_doubt = self.comparable.is_some() && (may_be_misread || may_be_hidden);
         if is_in_doubt { Answer::NotUnderstood } else { Answer::No }
     }
 
@@ -109,4 +114,8 @@ impl TextMatcher {
         }
         false
     }
+}
+
+fn embeds_file(text: &str) -> bool {
+    EMBEDDED_FILES.iter().any(|start| text.contains(start))
 }

@@ -78,3 +78,11 @@ fn a_text_in_a_file_is_found_across_the_end_of_a_window() {
     }
     assert_eq!((search("Müller", b"%PDF-1.4"), search("Müller", b"")), (NotUnderstood, No));
 }
+
+#[test]
+fn an_invoice_with_an_attached_pdf_is_not_wholly_understood() {
+    let invoice =
+        Record { value: Some("<Invoice><ID>7</ID><Scan>JVBERi0xLjcK</Scan></Invoice>".into()), ..Record::default() };
+    let find = |wanted: &str| TextMatcher::new(wanted.as_bytes(), false).in_record(&invoice, &schemas());
+    assert_eq!([find("<ID>7"), find("Müller")], [Yes, NotUnderstood]);
+}

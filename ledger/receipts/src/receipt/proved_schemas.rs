@@ -46,7 +46,7 @@ impl ProvedSchemas {
                 }
             }
         }
-        // Of two schemas with one id the earlier counts, in whatever order their receipts were given.
+        // The earlier schema counts if two have one id, in whatever order their receipts were given.
         let mut proved = ProvedSchemas::default();
         for ((owner, described, _), json) in found {
             // A record that is no schema decodes nothing. Records that name it are then shown as not understood.

@@ -1,7 +1,8 @@
 //! A statement lists what an organisation and one partner have sent each other in a month.
 //!
 //! It is built only from this node's ledgers and its own copies of files' manifests, so it works without the partner,
-//! without a grant, and after the topic is deleted. It is meant to be handed to the partner, and so names no other organisation's batches or deliveries.
+//! without a grant, and after the topic is deleted. It is meant to be handed to the partner, and so names no other
+//! organisation's batches or deliveries.
 //!
 //! | module | holds |
 //! |---|---|

@@ -47,8 +47,8 @@ pub struct Exported {
     pub lacks_countersignature: bool,
 }
 
-/// Streams a receipt with content of the topic with this id, verifying each piece first. The topic name in the selection is
-/// used only in error messages.
+/// Streams a receipt with content of the topic with this id, verifying each piece first. The topic name in the
+/// selection is used only in error messages.
 pub fn export_content(
     global: &GlobalLedger,
     topic: TopicId,
