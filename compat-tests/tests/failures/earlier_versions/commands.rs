@@ -4,6 +4,7 @@ use std::thread;
 
 use serde_json::Value;
 use waybill_compat_tests::fixture::joined::Known;
+use waybill_compat_tests::librdkafka::{keyed, produce_together};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{command, fixture, release, turn};
 
@@ -58,6 +59,28 @@ fn commands_from_0_4_work_with_an_upgraded_node() {
     // The commands of 0.4 tell a refusal from an unknown route by its text, so that text must not change.
     acme.refuses("partner show umbrella", "umbrella");
     acme.refuses("audit missing", "missing");
+}
+
+#[test]
+#[ignore = "needs git and the repository's history; slow: builds earlier releases"]
+fn a_key_is_found_and_proved_at_a_node_from_0_4_as_far_as_that_can() {
+    let earlier = release::FOURTH.binary();
+    let _turn = turn::take();
+    let (mut companies, _) = Known::unpack(&fixture::archive("format-4"));
+    companies.acme.launch_release(&earlier);
+    companies.globex.launch_release(&earlier);
+    let acme = &companies.acme;
+    acme.wait_until_ready();
+    produce_together(&acme.kafka(), "to-globex", &[], &[keyed("4711", Some("40 bolts")), keyed("4712", Some("nuts"))]);
+
+    let found = acme.says("find to-globex --key 4711");
+    assert!(found.contains("40 bolts") && found.contains("only keys with exactly these bytes"), "{found}");
+    acme.refuses("payload erase to-globex --key 4711 --reason asked --yes", "add --reading exact");
+    let export = "receipt export to-globex --key 4711 --html -o order.html";
+    acme.refuses(export, "add --whole-batches to include the 1 record");
+    assert!(!acme.path("order.html").exists());
+    acme.says(&format!("{export} --whole-batches"));
+    assert!(acme.says("receipt verify order.html").contains("page is unchanged"));
 }
 
 /// Rules 0.4 can only replace all choices of a topic together, so the node must take the two commands in turn.
