@@ -52,7 +52,7 @@ pub mod missing_evidence;
 pub mod operations;
 pub mod partners;
 pub mod profile;
-mod record_roots;
+pub mod record_roots;
 pub mod remote;
 pub mod reply;
 pub mod status;

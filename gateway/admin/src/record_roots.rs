@@ -5,11 +5,12 @@ use crate::missing_evidence::MissingEvidence;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_consensus::node::{Awaited, Node};
+use waybill_ledger::evidence::SourceError;
 use waybill_node::record_roots::why_never_signed;
 use waybill_receipts::receipt::{ExportError, Obstacle, Selection, first_without_roots};
 use waybill_storage::hint::Hint;
 use waybill_tasks::blocking;
-use waybill_types::{LedgerId, TopicId};
+use waybill_types::{LedgerId, Offset, TopicId};
 
 /// How long an export waits for a root. A receiver signs it only after its receipt, and each needs a certificate.
 const SIGNED_WITHIN: Duration = Duration::from_secs(10);
@@ -39,6 +40,18 @@ pub(crate) async fn await_roots(node: &Node, topic: TopicId, selection: &Selecti
     if has_waited {
         let _ = MissingEvidence::await_topic(node, topic, Awaited::Countersignature).await;
     }
+}
+
+/// Says why the record at an offset can only be proved with its whole batch now, if that is so. It does not wait.
+pub fn why_only_whole(node: &Node, ledger: LedgerId, offset: Offset) -> Result<Option<String>, ExportError> {
+    let topic = ledger.topic.to_string();
+    let selection =
+        Selection { topic, partition: Some(ledger.partition), offsets: offset..=offset, receiver: None, only: None };
+    if first_without_roots(node.global(), ledger.topic, &selection)?.is_none() {
+        return Ok(None);
+    }
+    let reason = why_never_signed(node, ledger, offset).map_err(SourceError::from)?;
+    Ok(Some(reason.unwrap_or_else(|| "a party has not signed for its single records so far".to_owned())))
 }
 
 /// Keeps an export's error from blaming a party for a root that nobody was to sign.

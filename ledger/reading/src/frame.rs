@@ -14,7 +14,7 @@ use crate::{avro, protobuf};
 use uuid::Uuid;
 
 /// Registries count their ids up from 1 or 100,001, so bytes that seem to name a higher one are something else.
-const PLAUSIBLE_ID_MAX: u32 = 0xff_ffff;
+pub const PLAUSIBLE_ID_MAX: u32 = 0xff_ffff;
 
 /// A key or value that names a schema.
 #[derive(Clone, Copy)]

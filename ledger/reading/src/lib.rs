@@ -24,7 +24,7 @@
 //! | `avro`, `protobuf` | the two binary formats, written out like JSON |
 //! | `document` | the bounded text into which they are written |
 //! | `layout` | lines and indentation for EDI, JSON and XML |
-//! | `text` | encodings, and what is not text |
+//! | `text`, `declared` | encodings, and what is not text |
 //! | `numbers` | integers, decimals, floating-point numbers and dates |
 //!
 //! # Deliberately absent
@@ -37,6 +37,7 @@
 #![deny(clippy::unwrap_used, clippy::panic)]
 
 mod avro;
+mod declared;
 mod document;
 mod frame;
 #[cfg(feature = "fuzzing")]
@@ -50,6 +51,7 @@ mod schemas;
 mod search;
 mod text;
 
+pub use frame::PLAUSIBLE_ID_MAX;
 pub use reading::{Part, Reading};
 pub use schemas::{SchemaId, Schemas};
 pub use search::{Answer, FileSearch, KeyAnswer, KeyMatch, KeyMatcher, TextMatcher};

@@ -154,7 +154,7 @@ impl<'a> Part<'a> {
             },
             _ if self.bytes.is_empty() => ("empty".to_owned(), Decoded::Text(text)),
             _ if text.is_plausible() || Syntax::of_edi(&text.chars).is_some() => {
-                (text.encoding.name().to_owned(), Decoded::Text(text))
+                (text.encoding.name(), Decoded::Text(text))
             }
             _ => not_understood("binary"),
         }

@@ -1,5 +1,6 @@
 //! This module decides whether bytes are text and in which encoding, and makes every character visible.
 
+use crate::declared::declared_in;
 use encoding_rs::{UTF_16BE, UTF_16LE, WINDOWS_1252};
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -27,7 +28,9 @@ pub(crate) enum Encoding {
     Utf16 {
         is_big_endian: bool,
     },
-    /// What is neither of the others. It includes Latin-1.
+    /// An encoding of one byte for each character that the document names itself.
+    Declared(&'static encoding_rs::Encoding),
+    /// What is none of the others. It includes Latin-1.
     Windows1252,
 }
 
@@ -38,11 +41,12 @@ pub(crate) struct Text<'a> {
 }
 
 impl Encoding {
-    pub fn name(self) -> &'static str {
+    pub fn name(self) -> String {
         match self {
-            Encoding::Utf8 => "UTF-8 text",
-            Encoding::Utf16 { .. } => "UTF-16 text",
-            Encoding::Windows1252 => "Windows-1252 text",
+            Encoding::Utf8 => "UTF-8 text".to_owned(),
+            Encoding::Utf16 { .. } => "UTF-16 text".to_owned(),
+            Encoding::Declared(encoding) => format!("{} text", encoding.name().replace("windows", "Windows")),
+            Encoding::Windows1252 => "Windows-1252 text".to_owned(),
         }
     }
 
@@ -66,6 +70,7 @@ impl Encoding {
             Encoding::Utf8 => (encoding_rs::UTF_8, b"\xef\xbb\xbf"),
             Encoding::Utf16 { is_big_endian: true } => (UTF_16BE, b"\xfe\xff"),
             Encoding::Utf16 { is_big_endian: false } => (UTF_16LE, b"\xff\xfe"),
+            Encoding::Declared(encoding) => (encoding, b""),
             Encoding::Windows1252 => (WINDOWS_1252, b""),
         };
         let chars =
@@ -79,12 +84,13 @@ impl<'a> Text<'a> {
     /// [`Self::is_plausible`] next.
     pub fn decode(bytes: &'a [u8]) -> Self {
         let utf16 = Encoding::utf16_of(bytes).and_then(|encoding| encoding.decode(bytes));
-        utf16.unwrap_or_else(|| Self::decode_narrow(bytes))
+        utf16.unwrap_or_else(|| Self::decode_narrow(bytes, declared_in(bytes)))
     }
 
-    /// Decodes bytes as UTF-8, or else as Windows-1252.
-    pub fn decode_narrow(bytes: &'a [u8]) -> Self {
-        Encoding::Utf8.decode(bytes).unwrap_or_else(|| Text {
+    /// Decodes bytes as UTF-8, or else in the encoding that their document declares, or else as Windows-1252. UTF-8
+    /// comes first, because converters often leave a declaration as it was.
+    pub fn decode_narrow(bytes: &'a [u8], declared: Option<Encoding>) -> Self {
+        Encoding::Utf8.decode(bytes).or_else(|| declared?.decode(bytes)).unwrap_or_else(|| Text {
             encoding: Encoding::Windows1252,
             chars: WINDOWS_1252.decode_without_bom_handling(bytes).0,
         })

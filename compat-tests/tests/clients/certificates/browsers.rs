@@ -47,6 +47,7 @@ fn check_certificates(engine: Engine) {
     reader.an_edited_amount_is_never_shown();
     reader.a_document_is_legible_and_can_be_saved();
     reader.one_order_of_a_large_batch_is_shown_alone();
+    reader.an_order_and_its_confirmation_are_each_received();
     reader.a_long_record_is_printed_whole_up_to_the_stated_pages();
     reader.markup_stays_text();
     reader.a_file_is_compared();

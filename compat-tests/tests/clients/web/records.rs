@@ -82,6 +82,14 @@ fn a_receipt_with_content_outlives_the_grant(organisations: &Organisations, bob:
     eventually("acme has signed for it", LIMIT, || get("/ui/receipt/content").find("forty bolts"));
     eventually("acme has signed for its single records", LIMIT, || alone().find("forty bolts"));
 
+    create_shared_topic(globex, "unproved", 1, &[("waybill.record.proofs", "false")]);
+    produce_together(globex, "unproved", &[], &[text("forty bolts"), text("nuts")]);
+    let page = eventually("the page says why it offers only the batch", LIMIT, || {
+        let page = bob.door.get("/ui/receipt?topic=unproved&partition=0&offset=0", &bob.cookie);
+        page.contains("because the topic has waybill.record.proofs=false").then_some(page)
+    });
+    assert!(page.contains("discloses up to 1 other record.") && !page.contains("with this record"));
+
     let revoke = ["access", "revoke", "acme", "disputed", "--node", &organisations.http("globex")];
     organisations.try_waybill(&revoke).expect_success("a revocation");
     eventually("the topic is a former one", LIMIT, || {

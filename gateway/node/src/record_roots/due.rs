@@ -2,7 +2,8 @@
 //!
 //! | a leaf | makes due |
 //! |---|---|
-//! | our `Send` or `Rewrite`, while a partner may read | its batches, so that we can prove what we sent to an absent partner |
+//! | our `Send`, while a partner may read | its batch, so that we can prove what we sent to an absent partner |
+//! | our `Rewrite` | its batches, which a partner may have received before its grant ended |
 //! | our `Receive` or `ReceiveAgain` | its batches |
 //! | a partner's `Receive` or `ReceiveAgain` | those of its batches that we have sent, perhaps while the topic was private |
 
@@ -75,7 +76,7 @@ impl Signer {
                 break;
             }
             for leaf in &leaves {
-                for offsets in offsets_due(leaf, is_ours(leaf) && is_shared) {
+                for offsets in offsets_due(leaf, is_ours(leaf), is_shared) {
                     self.add(offsets, is_ours(leaf), &mut batches)?;
                 }
             }
@@ -129,14 +130,16 @@ impl Signer {
     }
 }
 
-/// Returns the offsets that a leaf may make due. `is_ours_and_shared` says that we have signed the leaf, and that a
+/// Returns the offsets that a leaf may make due. `is_ours` says that we have signed the leaf, and `is_shared` that a
 /// partner may read the topic.
-fn offsets_due(leaf: &Leaf, is_ours_and_shared: bool) -> Vec<RangeInclusive<Offset>> {
+fn offsets_due(leaf: &Leaf, is_ours: bool, is_shared: bool) -> Vec<RangeInclusive<Offset>> {
     match (&leaf.entry, leaf.outcome) {
-        (LedgerEntry::Send(send), Outcome::Appended { base_offset }) if is_ours_and_shared && send.record_count > 1 => {
+        (LedgerEntry::Send(send), Outcome::Appended { base_offset })
+            if is_ours && is_shared && send.record_count > 1 =>
+        {
             vec![base_offset..=base_offset]
         }
-        (LedgerEntry::Rewrite(rewrite), Outcome::Recorded) if is_ours_and_shared => {
+        (LedgerEntry::Rewrite(rewrite), Outcome::Recorded) if is_ours => {
             rewrite.batches.iter().map(|batch| batch.first..=batch.first).collect()
         }
         (entry, Outcome::Recorded) => {

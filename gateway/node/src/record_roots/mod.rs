@@ -106,6 +106,10 @@ pub fn why_never_signed(node: &Node, ledger: LedgerId, offset: Offset) -> Result
     }
     let Some(replica) = node.replica(ledger) else { return Ok(None) };
     let Some((config, entry)) = replica.reader.config().zip(replica.reader.entry_at(offset)?) else { return Ok(None) };
+    let is_for_sender_alone = config.owner == entry.sender && config.readers.iter().all(|it| *it == entry.sender);
+    if is_for_sender_alone && replica.reader.involved().former_readers.is_empty() {
+        return Ok(Some("no partner may read the topic".into()));
+    }
     let is_older = !replica.reader.terms().rules_at(entry.height, config.rules).know_record_roots();
     Ok(is_older.then(|| "the batch was sent before rules 0.5".into()))
 }

@@ -188,5 +188,11 @@ fn a_record_is_proved_alone_after_a_revocation_and_after_the_ledger_is_cut() {
         sim.delete_records("acme", "orders", 1);
         sim.revoke("acme", "globex", "orders");
         both_prove_alone(sim, "orders", 2);
+
+        // A former reader does not sign for a rewrite, but the sender still does.
+        sim.erase("acme", "orders", 1);
+        sim.has_signed("acme", "orders", 2, "rewritten acme");
+        sim.refuses("acme", &export("orders", 2), "because globex has not signed for its single records");
+        sim.waybill("acme", &format!("{} --receiver acme", export("orders", 2)));
     });
 }

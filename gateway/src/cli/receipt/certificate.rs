@@ -16,7 +16,7 @@ use tempfile::NamedTempFile;
 use waybill_admin::operations::receipts::SignedGenesis;
 use waybill_ledger::genesis::{Agreement, Genesis};
 use waybill_protocol::batch::read_for_receipt;
-use waybill_receipts::receipt::{self, Arrived, Content, Story};
+use waybill_receipts::receipt::{self, Arrived, Content, VerifyError};
 use waybill_web::certificate::{self, Mark, RECEIPT_BYTES_MAX};
 
 #[derive(Debug, clap::Args)]
@@ -59,6 +59,10 @@ pub(super) async fn wrap(
     let receipt = read(spool.path())?;
     let schemas = schemas::from_node(remote, topic, &receipt, &agreement.genesis, marks).await?;
     let page = page_of(&receipt, &schemas, &agreement, marks)?;
+    // The receipt of a file, which has no marks, gets its own remark.
+    if !marks.is_empty() && !Shown::of(&receipt, &agreement.genesis)?.has_receiver {
+        remark("It shows no receiver's signature so far. If you expect one, export it again in a moment.");
+    }
     fs::write(spool.path(), page).map_err(|error| CliError::file(spool.path(), error))
 }
 
@@ -78,25 +82,50 @@ pub(super) fn of_receipt(
     let agreement = Agreement::load(&genesis)?;
     let schemas = schemas::from_files(file, schemas, &receipt, &agreement.genesis, &marks)?;
     let page = page_of(&receipt, &schemas, &agreement, &marks)?;
+    let Shown { records, has_receiver } = Shown::of(&receipt, &agreement.genesis)?;
+    match &chosen.receiver {
+        _ if has_receiver => {}
+        Some(receiver) => {
+            return Err(CliError::usage(format!(
+                "{} has no signature of {receiver} for these records",
+                file.display()
+            )));
+        }
+        None => {
+            remark("It shows no receiver's signature. In an archive, a later receipt of these offsets may have one.")
+        }
+    }
     // Only the owner may read the page, because it may contain records, like the file that an export writes.
     let created = output::create(output, output::FOR_OWNER);
     created.and_then(|mut file| file.write_all(page.as_bytes())).map_err(|error| CliError::file(output, error))?;
     saved("certificate", page.len() as u64, output, out)?;
-    if let records @ 2.. = records_in(&receipt, &agreement.genesis)? {
+    if records > 1 {
         let advice = if chosen.is_given() { "" } else { " --offset, --key or --text chooses some of them." };
         remark(&format!("WARNING: anybody who has {} can read its {records} records.{advice}", output.display()));
     }
     Ok(())
 }
 
-fn records_in(receipt: &[u8], genesis: &Genesis) -> Result<usize, CliError> {
-    let count = |story: Story| match story.content {
-        Some(Content::Sent(records) | Content::Rewritten(records)) => records.len(),
-        Some(Content::File(_)) | None => 0,
-    };
-    let stories = receipt::stories(receipt, genesis);
-    let all = stories.and_then(|stories| stories.reading(read_for_receipt).map(|story| story.map(count)).sum());
-    all.map_err(|error| CliError::CheckFailed(error.to_string()))
+/// What a certificate's receipt shows.
+#[derive(Default)]
+struct Shown {
+    records: usize,
+    has_receiver: bool,
+}
+
+impl Shown {
+    fn of(receipt: &[u8], genesis: &Genesis) -> Result<Self, CliError> {
+        let invalid = |error: VerifyError| CliError::CheckFailed(error.to_string());
+        let mut shown = Shown::default();
+        for story in receipt::stories(receipt, genesis).map_err(invalid)?.reading(read_for_receipt) {
+            let story = story.map_err(invalid)?;
+            shown.has_receiver |= story.receivers().chain(story.checked_by()).next().is_some();
+            if let Some(Content::Sent(records) | Content::Rewritten(records)) = &story.content {
+                shown.records += records.len();
+            }
+        }
+        Ok(shown)
+    }
 }
 
 pub(super) fn checker(CheckerArguments { output }: &CheckerArguments, out: &Output) -> Result<(), CliError> {

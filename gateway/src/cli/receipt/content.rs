@@ -16,7 +16,7 @@ use tempfile::NamedTempFile;
 use waybill_admin::dispatch::Request;
 use waybill_admin::operations::receipts::{ExportOutcome, OfFile, OfRecords, OwnCopy};
 use waybill_protocol::text::plain;
-use waybill_receipts::receipt::Exported;
+use waybill_receipts::receipt::{ExportError, Exported};
 use waybill_types::plural::{agreeing, count};
 use waybill_types::{Offset, OrgId};
 use waybill_web::certificate::{CertificateError, Mark, RECEIPT_BYTES_MAX};
@@ -95,10 +95,18 @@ pub(super) async fn of_records(arguments: &ExportArguments, out: &Output) -> Res
     };
     let deadline = Instant::now() + EXPORT_TIMEOUT;
     let (spool, Exported { records, without_content, .. }, _) = loop {
-        match download(&mut remote, &request, output, arguments.html).await {
-            Err(RemoteError::Unavailable(_)) if Instant::now() < deadline => tokio::time::sleep(EXPORT_PAUSE).await,
-            done => break done?,
+        let downloaded = download(&mut remote, &request, output, arguments.html).await;
+        // A search finds a record before its batch is rewritten without an erased neighbour, and can be proved.
+        let may_succeed_later = match (&downloaded, &searched) {
+            (Err(RemoteError::Unavailable(_)), _) => true,
+            (Err(RemoteError::Refused(reason)), Some(_)) => *reason == ExportError::NoContent.to_string(),
+            (Ok((_, exported, _)), Some(searched)) => searched.lacks_some(exported.records),
+            (_, None) => false,
+        };
+        if !may_succeed_later || Instant::now() >= deadline {
+            break downloaded?;
         }
+        tokio::time::sleep(EXPORT_PAUSE).await;
     };
     if let Some(searched) = &searched {
         searched.check(records)?;

@@ -21,10 +21,12 @@ use waybill_receipts::receipt::{self, Arrived, Content, ExportError, Obstacle, P
 use waybill_receipts::statement::Direction;
 use waybill_types::content::Record;
 use waybill_types::plural::{agreeing, count};
-use waybill_types::{NetworkChange, Offset};
+use waybill_types::{NetworkChange, Offset, OrgId};
 use waybill_web::certificate::Mark;
 
 const UNDONE: &str = "no certificate is written";
+/// An archive writes some of a batch's later evidence without its content.
+const IN_EARLIER: &str = "In an archive, another receipt of the same offsets may have their records";
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("chosen").args(["offset", "key", "key_hex", "text"]))]
@@ -41,6 +43,9 @@ pub(super) struct CutArguments {
     text: TextArguments,
     #[command(flatten)]
     readings: ReadingArguments,
+    /// Show only the deliveries to this organisation, and leave out those to other readers.
+    #[arg(long, value_name = "ORG", requires = "chosen", value_parser = crate::cli::node::organisation)]
+    pub receiver: Option<OrgId>,
     /// Also include the other records of their batches. Whoever has the page can read them.
     #[arg(long, requires = "chosen")]
     whole_batches: bool,
@@ -55,6 +60,7 @@ struct Source<'a> {
     path: &'a Path,
     genesis: Genesis,
     changes: Vec<NetworkChange>,
+    receiver: Option<&'a OrgId>,
 }
 
 impl CutArguments {
@@ -67,7 +73,7 @@ impl CutArguments {
     /// schemas by which keys and texts are read.
     pub fn cut(&self, path: &Path, genesis: &Path, schemas: &[PathBuf]) -> Result<(Vec<u8>, Vec<Mark>), CliError> {
         let (genesis, changes) = Genesis::load_with_changes(genesis)?;
-        let source = Source { path, genesis, changes };
+        let source = Source { path, genesis, changes, receiver: self.receiver.as_ref() };
         let topic = source.topic()?;
         let (candidates, mut batches) = self.search(&source, &topic, schemas)?;
         self.settle(&mut batches, path)?;
@@ -75,7 +81,8 @@ impl CutArguments {
         lines::list(&listed);
         let chosen = BTreeSet::from_iter(listed.iter().map(|(batch, record)| (batch.partition, record.offset)));
 
-        let mut part = source.narrow(path, &candidates[..], |stories| is_among(&stories[0], &topic, &batches))?;
+        let part = source.narrow(path, &candidates[..], |stories| is_among(&stories[0], &topic, &batches))?;
+        let mut part = source.for_receiver(path, part)?;
         if !self.whole_batches && batches.iter().any(|batch| batch.others > 0) {
             part = source.without_neighbours(&part, &self.roots(&source, &topic, &batches)?, &chosen)?;
         }
@@ -133,11 +140,15 @@ impl CutArguments {
         self.readings.choose(batches, |record| record.is_key_partial, UNDONE)?;
         let name = path.display();
         match (self.offset, batches.len()) {
-            (Some(offset), 0) => Err(CliError::usage(format!("{name} shows no record at offset {offset}"))),
+            (Some(offset), 0) => {
+                Err(CliError::usage(format!("{name} shows no record at offset {offset}. {IN_EARLIER}")))
+            }
             (Some(offset), 2..) => {
                 Err(CliError::usage(format!("{name} has offset {offset} in several partitions: add --partition")))
             }
-            (None, 0) => Err(CliError::usage(format!("{name} shows no record with this {}", self.text.or_key()))),
+            (None, 0) => {
+                Err(CliError::usage(format!("{name} shows no record with this {}. {IN_EARLIER}", self.text.or_key())))
+            }
             _ => Ok(()),
         }
     }
@@ -160,7 +171,7 @@ impl CutArguments {
                 has_any |= is_kept;
                 is_kept
             })?;
-            roots.extend(has_any.then_some(part));
+            roots.extend(has_any.then(|| source.for_receiver(path, part)).transpose()?);
         }
         Ok(roots)
     }
@@ -181,7 +192,7 @@ impl Source<'_> {
 
     fn without_content(&self) -> CliError {
         CliError::usage(format!(
-            "{} has no content, so it has no records to choose from: export it --with-content, or choose none",
+            "{} has no content, so it has no records to choose from: export it --with-content, or choose none. {IN_EARLIER}",
             self.path.display()
         ))
     }
@@ -203,6 +214,12 @@ impl Source<'_> {
     ) -> Result<Vec<u8>, CliError> {
         let part = receipt::narrow(input, &self.genesis, &self.changes, read_for_receipt, is_kept);
         part.map_err(|error| invalid(path, error))
+    }
+
+    fn for_receiver(&self, path: &Path, part: Vec<u8>) -> Result<Vec<u8>, CliError> {
+        let Some(receiver) = self.receiver else { return Ok(part) };
+        let reduced = receipt::for_one_receiver(&part, receiver, &self.genesis, &self.changes, read_for_receipt);
+        reduced.map_err(|error| invalid(path, error))
     }
 
     fn without_neighbours(

@@ -13,8 +13,9 @@ use waybill_admin::operations::receipts::OfSchemas;
 use waybill_admin::wire::Hex;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::state_machine::{Topic, schema_topic_name};
-use waybill_protocol::batch::{RecordPart, read_for_receipt};
+use waybill_protocol::batch::{RecordPart, SchemaId, read_for_receipt};
 use waybill_protocol::text::plain;
+use waybill_reading::PLAUSIBLE_ID_MAX;
 use waybill_receipts::receipt::{Arrived, VerifyError};
 use waybill_web::certificate::{FoundSchemas, Mark, WantedSchemas, schemas_in};
 
@@ -89,12 +90,17 @@ fn wanted(receipt: &[u8], genesis: &Genesis, marks: &[Mark]) -> Result<Option<Wa
 /// often looks as if it named a schema.
 fn narrowed(wanted: &WantedSchemas, all: &[Bytes], genesis: &Genesis, advice: &str) -> Result<Vec<Bytes>, CliError> {
     let FoundSchemas { receipts, missing } = wanted.among(all, genesis, read_for_receipt).map_err(invalid)?;
-    let of_values = missing.iter().filter(|(part, _)| *part == RecordPart::Value);
+    let of_values = missing.iter().filter(|(part, id)| *part == RecordPart::Value && is_plausible(id));
     let ids = Vec::from_iter(of_values.map(|(_, id)| id.to_string()));
     if !ids.is_empty() {
         remark(&format!("The certificate lacks a schema that its records name: {}. {advice}.", ids.join(", ")));
     }
     Ok(receipts)
+}
+
+/// UTF-16 without its mark begins like a frame, but with an id that no registry gives out.
+fn is_plausible(id: &SchemaId) -> bool {
+    !matches!(id, SchemaId::Number(number) if *number > PLAUSIBLE_ID_MAX)
 }
 
 pub(super) fn invalid(error: VerifyError) -> CliError {

@@ -50,11 +50,20 @@ impl Searched {
         Listed { ranges, with_content: self.with_content }
     }
 
+    /// Whether a receipt that shows so many records lacks some that it must have.
+    pub fn lacks_some(&self, shown: u64) -> bool {
+        self.with_content && shown < self.wanted() && !self.is_incomplete_allowed
+    }
+
+    fn wanted(&self) -> u64 {
+        let others: u64 = self.batches.iter().map(|batch| batch.others).sum();
+        self.offsets().count() as u64 + if self.whole_batches { others } else { 0 }
+    }
+
     /// Checks, before a receipt is saved, that it shows as many records as were asked for.
     pub fn check(&self, shown: u64) -> Result<(), CliError> {
-        let others: u64 = self.batches.iter().map(|batch| batch.others).sum();
-        let wanted = self.offsets().count() as u64 + if self.whole_batches { others } else { 0 };
-        if !self.with_content || shown == wanted || shown < wanted && self.is_incomplete_allowed {
+        let wanted = self.wanted();
+        if !self.with_content || shown <= wanted && !self.lacks_some(shown) {
             return Ok(());
         }
         // A node of release 0.4 widens the offsets of a search to whole batches without being asked.

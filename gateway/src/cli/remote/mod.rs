@@ -17,11 +17,13 @@ use http_body_util::{BodyExt, Full};
 use hyper::StatusCode;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
+use hyper::header::HeaderValue;
 use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use waybill_admin::dispatch::{Encoded, Question, Request};
+use waybill_admin::missing_evidence::MISSING_EVIDENCE_HEADER;
 use waybill_node::listener::Address;
 use waybill_protocol::text::plain;
 use waybill_tasks::{Backoff, Tasks};
@@ -68,6 +70,9 @@ pub(super) struct Remote {
     link: Option<Link>,
     failing_since: Option<Instant>,
     topics: TopicNames,
+    /// The warnings of the last response. A request that is repeated gets the same again, and they are not printed
+    /// twice.
+    warned_of: Vec<HeaderValue>,
 }
 
 struct Link {
@@ -119,6 +124,7 @@ impl Remote {
             link: None,
             failing_since: None,
             topics: TopicNames::default(),
+            warned_of: Vec::new(),
         }
     }
 
@@ -135,6 +141,7 @@ impl Remote {
             topics: self.topics.clone(),
             link: None,
             failing_since: None,
+            warned_of: Vec::new(),
             ..*self
         }
     }
@@ -191,7 +198,10 @@ impl Remote {
         self.watched(link.sender.ready()).await?;
         let (head, response) = self.watched(link.sender.send_request(request)).await?.into_parts();
         self.link = Some(link);
-        warn_of_missing_evidence(&head.headers);
+        let warnings = Vec::from_iter(head.headers.get_all(MISSING_EVIDENCE_HEADER).iter().cloned());
+        if std::mem::replace(&mut self.warned_of, warnings) != self.warned_of {
+            warn_of_missing_evidence(&head.headers);
+        }
         self.topics.note(&head.headers);
         Ok((head.status, response))
     }

@@ -1,6 +1,7 @@
 //! This module words the sentence with which a certificate begins: who received what from whom, and on which day.
 //!
-//! It says "received" only of an organisation that has signed for exactly the content of every batch.
+//! Each sender has its own clause. That says "received" only of an organisation that has signed for exactly the content
+//! of all that sender's batches.
 //! `assets/summary.js` words the same, so change both together.
 
 use super::batches::{Batch, Excerpt};
@@ -30,14 +31,32 @@ const MONTHS: [&str; 12] = [
 const KEY_CHARS_MAX: usize = 64;
 
 pub(super) fn part(batches: &[Batch], parties: &[&Party]) -> Markup {
+    let is_unsigned = batches.iter().all(|batch| batch.receivers().is_empty());
+    html! {
+        p.sentence {
+            @if is_unsigned { strong { "Nobody has signed for receipt here" } ": this shows only that " }
+            @for (index, sender) in distinct(batches.iter().map(|batch| &batch.sent().org)).into_iter().enumerate() {
+                @let own = Vec::from_iter(batches.iter().filter(|batch| batch.sent().org == *sender));
+                @if index > 0 { ", and " }
+                (clause(&own, parties, own.len() == batches.len()))
+                @if !is_unsigned && own.iter().all(|batch| batch.receivers().is_empty()) { ", for which nobody has signed" }
+            }
+            "."
+        }
+        p.note { "The day is in UTC and comes from the ledger, which no browser checks." }
+    }
+}
+
+/// Says what became of one sender's batches. `is_all` says that the certificate has no others.
+fn clause(batches: &[&Batch], parties: &[&Party], is_all: bool) -> Markup {
     let named = |orgs: &[&OrgId]| {
         let card = |org: &OrgId| parties.iter().find(|party| party.org == *org)?.card.as_ref();
         let name =
             |org: &&OrgId| html! { strong { (visible(card(org).map_or(org.as_str(), |card| &card.legal_name))) } };
         listed(orgs.iter().map(name).collect())
     };
-    let senders = named(&distinct(batches.iter().map(|batch| &batch.sent().org)));
-    let signers = distinct(batches.iter().flat_map(Batch::receivers));
+    let sender = named(&[&batches[0].sent().org]);
+    let signers = distinct(batches.iter().flat_map(|batch| batch.receivers()));
     let mut receivers = signers.clone();
     receivers.retain(|org| batches.iter().all(|batch| has_signed_for_all(batch, org)));
     let signed_ms = receivers.iter().flat_map(|org| batches.iter().map(|batch| first_signed_ms(batch, org)));
@@ -48,20 +67,16 @@ pub(super) fn part(batches: &[Batch], parties: &[&Party]) -> Markup {
         _ => ", partly in a transaction that was ABORTED",
     };
     let is_encrypted = batches.iter().any(|batch| receivers.iter().any(|org| batch.is_ciphertext_to(org)));
-    let what = subject(batches);
-    let sent = html! { (senders) " sent " (what) " " (when) (aborted) };
+    let what = subject(batches, is_all);
     html! {
-        p.sentence {
-            @if !receivers.is_empty() {
-                (named(&receivers)) " received " (what) @if is_encrypted { " in encrypted form" } " from " (senders) " " (when) (aborted)
-            } @else if !signers.is_empty() {
-                (sent) ", but the signatures of " (named(&signers)) " do not prove that all of exactly this arrived"
-            } @else {
-                strong { "Nobody has signed for receipt here" } ": this shows only that " (sent)
+        @if receivers.is_empty() {
+            (sender) " sent " (what) " " (when) (aborted)
+            @if !signers.is_empty() {
+                ", but the signatures of " (named(&signers)) " do not prove that all of exactly this arrived"
             }
-            "."
+        } @else {
+            (named(&receivers)) " received " (what) @if is_encrypted { " in encrypted form" } " from " (sender) " " (when) (aborted)
         }
-        p.note { "The day is in UTC and comes from the ledger, which no browser checks." }
     }
 }
 
@@ -73,8 +88,9 @@ fn first_signed_ms(batch: &Batch, org: &OrgId) -> u64 {
     signed.map(|event| event.leaf.time_ms).min().unwrap_or(batch.sent().leaf.time_ms)
 }
 
-/// Says what the certificate is about.
-fn subject(batches: &[Batch]) -> Markup {
+/// Says what the batches hold.
+fn subject(batches: &[&Batch], is_all: bool) -> Markup {
+    let the = if is_all { "the " } else { "" };
     let files = Vec::from_iter(batches.iter().filter_map(|batch| batch.story.file()));
     let unseen = batches.iter().filter(|batch| batch.story.file().is_none() && batch.marked.is_empty()).count();
     let is_short = |key: &&Excerpt| {
@@ -85,13 +101,13 @@ fn subject(batches: &[Batch]) -> Markup {
     match (batches.iter().map(|batch| batch.marked.len()).sum::<usize>(), key) {
         (0, _) => {}
         (1, Some(key)) => parts.push(html! { "the record with the key " strong { (visible(&key.start)) } }),
-        (1, None) => parts.push(html! { "the record below" }),
-        (records, _) => parts.push(html! { "the " (count(records, "record")) " below" }),
+        (1, None) if is_all => parts.push(html! { "the record below" }),
+        (records, _) => parts.push(html! { (the) (count(records, "record")) " below" }),
     }
     match files[..] {
         [] => {}
         [file] => parts.push(html! { "the file " strong { (visible(&file.name)) } }),
-        _ => parts.push(html! { "the " (count(files.len(), "file")) " below" }),
+        _ => parts.push(html! { (the) (count(files.len(), "file")) " below" }),
     }
     parts.extend((unseen > 0).then(|| html! { (count(unseen, "batch")) " whose content is not shown" }));
     listed(parts)
@@ -125,7 +141,7 @@ fn day(time_ms: u64) -> Option<String> {
     const YEAR_10000_MS: u64 = 253_402_300_800_000;
     let time = (time_ms < YEAR_10000_MS).then(|| utc(time_ms))?;
     let mut numbers = time.split(['-', 'T']).map_while(|digits| digits.parse::<usize>().ok());
-    let (year, month, day) = (numbers.next()?, numbers.next()?, numbers.next()?);
+    let [year, month, day] = [numbers.next()?, numbers.next()?, numbers.next()?];
     Some(format!("{day} {} {year}", MONTHS.get(month.checked_sub(1)?)?))
 }
 

@@ -13,9 +13,12 @@ use crate::viewer::Viewer;
 use axum::response::Response;
 use maud::{Markup, html};
 use waybill_admin::content::export_own_record;
+use waybill_admin::record_roots::why_only_whole;
 use waybill_broker::access::EvidenceTopic;
 use waybill_broker::broker::Broker;
-use waybill_receipts::receipt::Extent;
+use waybill_consensus::node::Node;
+use waybill_ledger::evidence::SourceError;
+use waybill_receipts::receipt::{ExportError, Extent};
 use waybill_types::plural::count;
 use waybill_types::{LedgerId, Offset, TopicId};
 
@@ -70,31 +73,38 @@ pub(super) fn with_content(visit: &Visit) -> Markup {
 fn record_links(visit: &Visit, topic: TopicId) -> Markup {
     let link = |parameters: &[(&str, &str)]| visit.query.link_with(CONTENT, parameters);
     let warning = "Anybody who has the file can read what it shows, and erasure does not affect it.";
-    let batch =
-        visit.query.number("partition").ok().zip(visit.query.number("offset").ok()).map(|(partition, offset)| {
-            visit.ledgers().consensus.global().sent_at(LedgerId::new(topic, partition), offset)
-        });
-    let others = match batch.transpose() {
-        Ok(batch) => batch.flatten().map(|batch| batch.send.record_count - 1),
+    // The page has already said why an offset without a batch has no receipt.
+    let (Ok(partition), Ok(offset)) = (visit.query.number("partition"), visit.query.number("offset")) else {
+        return Markup::default();
+    };
+    let (others, obstacle) = match neighbours(&visit.ledgers().consensus, LedgerId::new(topic, partition), offset) {
+        Ok(Some(neighbours)) => neighbours,
+        Ok(None) => return Markup::default(),
         Err(error) => return html! { p.bad { "The ledger cannot be read: " (text(error)) "." } },
     };
-    // The page has already said why an offset without a batch has no receipt.
-    let Some(others) = others else { return Markup::default() };
+    let with_batch = html! {
+        a href=(link(&[])) download { "Download it with all records of its batch" } " or "
+        a href=(link(&[AS_CERTIFICATE])) download { "as a certificate with them" }
+        ". That discloses up to " (count(others, "other record")) "."
+    };
     html! {
-        p {
-            a href=(link(&[ALONE])) download { "Download it with this record" } " or "
-            a href=(link(&[ALONE, AS_CERTIFICATE])) download { "as a certificate with this record" }
-            ", if we have sent or signed for that. " (warning)
-        }
-        @if others > 0 {
-            p.quiet {
-                "If a party has not signed for single records, the record can only be proved with its whole batch. That discloses up to "
-                (count(others, "other record")) ": "
-                a href=(link(&[])) download { "Download it with all records of its batch" } " or "
-                a href=(link(&[AS_CERTIFICATE])) download { "as a certificate with them" } "."
+        @if let Some(reason) = obstacle {
+            p { "This record can only be proved with its whole batch, because " (text(reason)) ". " (with_batch) " " (warning) }
+        } @else {
+            p {
+                a href=(link(&[ALONE])) download { "Download it with this record" } " or "
+                a href=(link(&[ALONE, AS_CERTIFICATE])) download { "as a certificate with this record" }
+                ", if we have sent or signed for that. " (warning)
             }
+            @if others > 0 { p.quiet { (with_batch) } }
         }
     }
+}
+
+/// Returns how many other records the batch at an offset was sent with, and why they cannot be left out if that is so.
+fn neighbours(node: &Node, ledger: LedgerId, offset: Offset) -> Result<Option<(u32, Option<String>)>, ExportError> {
+    let Some(batch) = node.global().sent_at(ledger, offset).map_err(SourceError::from)? else { return Ok(None) };
+    Ok(Some((batch.send.record_count - 1, why_only_whole(node, ledger, offset)?)))
 }
 
 /// The receipt of one record, alone or with its batch, as a download.

@@ -1,6 +1,6 @@
-//! This module undoes the escapes of JSON, XML, EDIFACT, HL7 and CSV.
+//! This module undoes the escapes of JSON, XML, EDIFACT, HL7, CSV, URLs and mail.
 //!
-//! Those of JSON, XML and CSV are undone in any text, because logs and lines of JSON have them too. The text is also
+//! All but those of EDI are undone in any text, because logs and lines of JSON have them too. The text is also
 //! searched as it is written, so undoing too much loses nothing.
 
 use crate::layout::Syntax;
@@ -16,7 +16,7 @@ pub(super) fn unescape(text: &str, edi: Option<Syntax>) -> Option<String> {
     };
     let mut plain = String::new();
     let mut copied = 0;
-    for (at, mark) in text.match_indices(['\\', '&', '"', release.unwrap_or('\\')]) {
+    for (at, mark) in text.match_indices(['\\', '&', '"', '%', '=', '\r', '\n', release.unwrap_or('\\')]) {
         if at < copied {
             continue;
         }
@@ -28,6 +28,9 @@ pub(super) fn unescape(text: &str, edi: Option<Syntax>) -> Option<String> {
             "\\" if edi == Some(Syntax::Hl7) => hl7(rest),
             "\\" => json(rest).map(|(it, length)| (it.into(), length)),
             "&" => entity(rest).and_then(|name| Some((character_of(name)?.into(), name.len() + 1))),
+            // Senders wrap EDI at a fixed width, also within a word.
+            "\r" | "\n" => matches!(edi, Some(Syntax::Edifact(_) | Syntax::X12(_))).then(|| (String::new(), 0)),
+            "%" | "=" => hexadecimal_run(&text[at..], mark).map(|(it, length)| (it, length - mark.len())),
             _ => rest.starts_with('"').then(|| (mark.to_owned(), 1)),
         };
         if let Some((meaning, length)) = escape {
@@ -65,6 +68,18 @@ fn json(rest: &str) -> Option<(char, usize)> {
     Some((meaning, 1))
 }
 
+/// Reads bytes that are each written as `mark` and two hexadecimal digits, and returns their meaning and their length.
+/// After `=` the first must be beyond ASCII, since `amount=41` is no letter.
+fn hexadecimal_run(text: &str, mark: &str) -> Option<(String, usize)> {
+    let byte = |index: usize| {
+        let digits = text.get(3 * index..3 * index + 3)?.strip_prefix(mark)?;
+        u8::from_str_radix(digits, 16).ok()
+    };
+    byte(0).filter(|first| mark == "%" || !first.is_ascii())?;
+    let bytes = Vec::from_iter((0..).map_while(byte));
+    Some((crate::text::Text::decode_narrow(&bytes, None).chars.into_owned(), 3 * bytes.len()))
+}
+
 /// Reads what follows a backslash in HL7, up to the next one. `X` is followed by bytes in hexadecimal.
 fn hl7(rest: &str) -> Option<(String, usize)> {
     let (name, _) = rest.split_once('\\')?;
@@ -77,7 +92,7 @@ fn hl7(rest: &str) -> Option<(String, usize)> {
         ".br" => "\n".to_owned(),
         _ => {
             let bytes = waybill_types::hex::decode(name.strip_prefix('X')?.to_ascii_lowercase())?;
-            crate::text::Text::decode_narrow(&bytes).chars.into_owned()
+            crate::text::Text::decode_narrow(&bytes, None).chars.into_owned()
         }
     };
     Some((meaning, name.len() + 1))

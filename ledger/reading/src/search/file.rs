@@ -1,6 +1,7 @@
 //! This module looks for a text in a file of any size, one window at a time.
 
 use super::{Answer, TextMatcher};
+use crate::declared::declared_in;
 use crate::layout::Syntax;
 use crate::text::{Encoding, Text, foreign_format};
 
@@ -25,6 +26,7 @@ pub struct FileSearch {
 struct Beginning {
     is_foreign: bool,
     utf16: Option<Encoding>,
+    declared: Option<Encoding>,
     edi: Option<Syntax>,
 }
 
@@ -89,10 +91,12 @@ impl FileSearch {
         let mut parts = starts
             .flat_map(|start| cuts(is_last).filter_map(move |cut| window.get(start..window.len().checked_sub(cut)?)));
         let text = parts.find_map(|part| utf16.unwrap_or(Encoding::Utf8).decode(part));
-        let text = text.unwrap_or_else(|| Text::decode_narrow(window));
+        let declared = self.beginning.map_or_else(|| declared_in(window), |beginning| beginning.declared);
+        let text = text.unwrap_or_else(|| Text::decode_narrow(window, declared));
         let beginning = *self.beginning.get_or_insert_with(|| Beginning {
             is_foreign: foreign_format(window).is_some(),
             utf16,
+            declared,
             edi: Syntax::of_edi(&text.chars),
         });
         let answer = if self.matcher.exact.find(window).is_some() {

@@ -140,7 +140,7 @@ fn meanings(key: Part<'_>, schemas: &Schemas) -> (Vec<Meaning>, bool) {
         }
         Decoded::Id(_) => {
             let text = Text::decode(key.bytes);
-            meanings.extend(text.is_plain().then(|| whole(text.encoding.name(), text.chars.into_owned())));
+            meanings.extend(text.is_plain().then(|| whole(&text.encoding.name(), text.chars.into_owned())));
         }
         Decoded::Document(document) => {
             fields = (document.json.len() <= STRUCTURED_BYTES_MAX).then(|| (name, Fields::of_json(&document.json)));

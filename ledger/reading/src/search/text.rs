@@ -96,7 +96,7 @@ impl TextMatcher {
         let Some(finder) = &self.comparable else { return Answer::No };
         let has = |text: &str| finder.find(comparable(text, self.ignores_case).as_bytes()).is_some();
         let is_found =
-            has(&Text::decode_narrow(bytes).chars) || self.ignores_case && has(&String::from_utf8_lossy(bytes));
+            has(&Text::decode_narrow(bytes, None).chars) || self.ignores_case && has(&String::from_utf8_lossy(bytes));
         if is_found { Answer::Yes } else { Answer::NotUnderstood }
     }
 

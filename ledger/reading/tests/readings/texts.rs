@@ -86,3 +86,22 @@ fn an_invoice_with_an_attached_pdf_is_not_wholly_understood() {
     let find = |wanted: &str| TextMatcher::new(wanted.as_bytes(), false).in_record(&invoice, &schemas());
     assert_eq!([find("<ID>7"), find("Müller")], [Yes, NotUnderstood]);
 }
+
+#[test]
+fn a_text_is_found_in_a_declared_encoding_in_wrapped_edi_and_in_the_escapes_of_urls_and_mail() {
+    let cases: [(&[u8], &str); 6] = [
+        (b"<?xml version='1.0' encoding='ISO-8859-15'?><Sum>1499.40 \xa4</Sum>", "1499.40 €"),
+        (b"UNB+UNOD:3+A+B'NAD+BY+++\xa9imek'", "Šimek"),
+        (b"MSH|^~\\&|LAB|||||||||||||||8859/2\rPID|1||\xa9imek\r", "Šimek"),
+        (b"UNB+UNOC:3+A+B'NAD+BY+++M\xfcl\r\nler'", "Müller"),
+        (b"name=M%C3%BCller%20GmbH&sum=41", "Müller GmbH&sum=41"),
+        (b"Dear M=FCller, sum=41", "Müller, sum=41"),
+    ];
+    for (bytes, wanted) in cases {
+        let matcher = TextMatcher::new(wanted.as_bytes(), false);
+        let record = Record { value: Some(bytes.into()), ..Record::default() };
+        let mut file = FileSearch::new(matcher.clone());
+        file.feed(bytes);
+        assert_eq!([matcher.in_record(&record, &schemas()), file.finish()], [Yes; 2], "{wanted}");
+    }
+}

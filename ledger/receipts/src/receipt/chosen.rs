@@ -26,6 +26,22 @@ pub enum Obstacle {
     NeverSigned(String),
 }
 
+impl Obstacle {
+    /// Returns the ways around the obstacle that disclose nothing, as the end of a message.
+    pub(super) fn other_remedies(&self) -> &'static str {
+        match self {
+            Obstacle::Unsigned(_) => {
+                ". To disclose none of those, try again when that party's node has caught up. If it is one of several \
+                 readers, naming another as --receiver leaves it out"
+            }
+            Obstacle::Differs(_) => {
+                ". If that party is one of several readers, naming another as --receiver leaves it out"
+            }
+            Obstacle::TooLarge | Obstacle::NeverSigned(_) => "",
+        }
+    }
+}
+
 /// Checks that the records are exactly those at the stories' offsets, and that every party of each story has signed for
 /// them. Returns the records, with offsets that count from the batch's first.
 pub(super) fn check(proof: &ChosenRecords, stories: &[Story]) -> Result<Vec<Record>, VerifyError> {

@@ -49,8 +49,9 @@ pub enum ExportError {
     NotCertified(Offset),
     /// The content would show records that were not asked for.
     #[error(
-        "offsets {first} to {last} of partition {partition} are one batch, which can only be proved whole, because {obstacle}: add --whole-batches to include the {} that you did not ask for",
-        count(*others, "record")
+        "offsets {first} to {last} of partition {partition} are one batch, which can only be proved whole, because {obstacle}: add --whole-batches to include the {} that you did not ask for{}",
+        count(*others, "record"),
+        obstacle.other_remedies()
     )]
     PartOfBatch {
         /// The partition that contains the batch.
@@ -66,7 +67,7 @@ pub enum ExportError {
     },
     /// There is evidence, but no record that can be shown.
     #[error(
-        "there is no content to show: it is erased, deleted, quarantined or rejected, or is a chunk of a file (see `waybill file receipt`). `waybill receipt export` without --with-content still gives the evidence"
+        "there is no content to show: it is erased, deleted, quarantined or rejected, or is a chunk of a file (see `waybill file receipt`). If other records of its batch have just been erased, try again in a moment. `waybill receipt export` without --with-content still gives the evidence"
     )]
     NoContent,
     /// This node lacks a part of the proof: it no longer has it, or does not have it yet.

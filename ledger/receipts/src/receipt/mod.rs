@@ -53,8 +53,8 @@ mod verify;
 pub use arrived::{Arrived, Page};
 pub use bundle::{
     ContentIo, Exported, Extent, ProvedFork, Selection, Stories, cut_to_records, export_bundle, export_content,
-    export_content_in_memory, export_fork, export_record_roots, first_without_roots, narrow, stories, stories_with,
-    verify_fork,
+    export_content_in_memory, export_fork, export_record_roots, first_without_roots, for_one_receiver, narrow, stories,
+    stories_with, verify_fork,
 };
 pub use chosen::Obstacle;
 pub use content::{Content, ReadBatch};

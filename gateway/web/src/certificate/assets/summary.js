@@ -17,28 +17,40 @@ const KEY_CHARS_MAX = 64;
 
 /** @param {Certificate} certificate */
 export function summaryPart(certificate) {
-  const { batches, parties } = certificate;
+  const { batches } = certificate;
+  const areUnsigned = (/** @type {Batch[]} */ some) => some.every((batch) => batch.receivers().length === 0);
+  const isUnsigned = areUnsigned(batches);
+  const clauses = [...new Set(batches.map(({ sender }) => sender))].flatMap((sender, index) => {
+    const own = batches.filter((batch) => batch.sender === sender);
+    return [index > 0 && ", and ", ...clause(own, certificate), !isUnsigned && areUnsigned(own) && ", for which nobody has signed"];
+  });
+  const unsigned = isUnsigned && [element("strong", "Nobody has signed for receipt here"), ": this shows only that "];
+  return [element("p.sentence", unsigned, ...clauses, "."), element("p.note", "The day is in UTC and comes from the ledger, which no browser checks.")];
+}
+
+/**
+ * Says what became of one sender's batches.
+ * @param {Batch[]} batches
+ * @param {Certificate} certificate
+ * @returns {(Child | Child[])[]}
+ */
+function clause(batches, certificate) {
+  const { parties } = certificate;
   const named = (/** @type {string[]} */ orgs) =>
     listed([...new Set(orgs)].map((org) => element("strong", visible(parties.find((party) => party.org === org)?.card?.legalName ?? org))));
-  const senders = named(batches.map(({ sender }) => sender));
+  const sender = named([batches[0].sender]);
   const signers = batches.flatMap((batch) => batch.receivers());
   const receivers = [...new Set(signers)].filter((org) => batches.every((batch) => hasSignedForAll(batch, org)));
   const signedMs = receivers.flatMap((org) => batches.map((batch) => firstSignedMs(batch, org)));
   const when = days([...batches.map(({ sent }) => sent.timeMs), ...signedMs]);
   const aborted = batches.some(isAborted) && `, ${batches.every(isAborted) ? "" : "partly "}in a transaction that was ABORTED`;
-  const what = subject(certificate);
-
-  /** @type {(Child | Child[])[]} */
-  let sentence = [senders, " sent ", what, " ", when, aborted];
-  if (receivers.length > 0) {
-    const isEncrypted = batches.some((batch) => batch.send.isSealed && receivers.some((org) => !batch.hasRead(org)));
-    sentence = [named(receivers), " received ", what, isEncrypted && " in encrypted form", " from ", senders, " ", when, aborted];
-  } else if (signers.length > 0) {
-    sentence.push(", but the signatures of ", named(signers), " do not prove that all of exactly this arrived");
-  } else {
-    sentence.unshift(element("strong", "Nobody has signed for receipt here"), ": this shows only that ");
+  const what = subject(batches, certificate);
+  if (receivers.length === 0) {
+    const doubt = signers.length > 0 && [", but the signatures of ", ...named(signers), " do not prove that all of exactly this arrived"];
+    return [sender, " sent ", what, " ", when, aborted, doubt];
   }
-  return [element("p.sentence", ...sentence, "."), element("p.note", "The day is in UTC and comes from the ledger, which no browser checks.")];
+  const isEncrypted = batches.some((batch) => batch.send.isSealed && receivers.some((org) => !batch.hasRead(org)));
+  return [named(receivers), " received ", what, isEncrypted && " in encrypted form", " from ", sender, " ", when, aborted];
 }
 
 /** @type {(batch: Batch, org: string) => bigint} */
@@ -48,12 +60,15 @@ function firstSignedMs(batch, org) {
 }
 
 /**
- * What the certificate is about.
+ * What these batches hold.
+ * @param {Batch[]} batches
  * @param {Certificate} certificate
  * @returns {Child[]}
  */
-function subject(certificate) {
-  const { batches, marks } = certificate;
+function subject(batches, certificate) {
+  const { marks } = certificate;
+  const isAll = batches.length === certificate.batches.length;
+  const the = isAll ? "the " : "";
   const records = batches.flatMap((batch) => markedIn(batch, marks).map((record) => ({ batch, record })));
   const files = batches.flatMap(({ file }) => file ?? []);
   const unseen = batches.filter((batch) => !batch.file && markedIn(batch, marks).length === 0).length;
@@ -62,11 +77,11 @@ function subject(certificate) {
     const part = partOf(records[0].record, "key");
     const key = part && readPart(part, registryFor(certificate, records[0].batch));
     const isShort = key?.isUnderstood && new RegExp(`^[^\\n]{1,${KEY_CHARS_MAX}}$`, "u").test(key.text);
-    parts.push(key && isShort ? element("span", "the record with the key ", element("strong", visible(key.text))) : "the record below");
+    parts.push(key && isShort ? element("span", "the record with the key ", element("strong", visible(key.text))) : isAll ? "the record below" : "1 record below");
   }
-  if (records.length > 1) parts.push(`the ${counted(records.length, "record")} below`);
+  if (records.length > 1) parts.push(`${the}${counted(records.length, "record")} below`);
   if (files.length === 1) parts.push(element("span", "the file ", element("strong", visible(files[0].name))));
-  if (files.length > 1) parts.push(`the ${counted(files.length, "file")} below`);
+  if (files.length > 1) parts.push(`${the}${counted(files.length, "file")} below`);
   if (unseen > 0) parts.push(`${counted(unseen, "batch")} whose content is not shown`);
   return listed(parts);
 }

@@ -15,6 +15,7 @@ mod export;
 mod fork;
 mod frames;
 mod narrow;
+mod one_receiver;
 mod verify;
 
 pub(super) use certified::Certified;
@@ -31,6 +32,7 @@ pub(crate) use frames::with_checksums;
 #[cfg(test)]
 pub(super) use frames::{FrameReader, FrameWriter};
 pub use narrow::narrow;
+pub use one_receiver::for_one_receiver;
 pub use verify::{Stories, stories, stories_with};
 
 use waybill_ledger::evidence::Inclusion;

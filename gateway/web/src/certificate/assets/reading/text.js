@@ -7,7 +7,7 @@ import { hex } from "../wire.js";
 
 /** @import { Bytes } from "../wire.js" */
 
-/** @typedef {{ encoding: "UTF-8" | "UTF-16" | "Windows-1252", chars: string }} Decoded Text without its byte order mark. */
+/** @typedef {{ encoding: string, chars: string }} Decoded Text without its byte order mark. */
 
 /** The beginnings of formats whose text, if they have any, is compressed or encoded. */
 const SIGNATURES = [
@@ -29,6 +29,10 @@ const CONTROL = /[^\P{Cc}\t\n\r]/u;
 const UNSEEN = /[^\P{Cc}\t\n]|[\u00ad\u061c\u180e\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb\u{e0000}-\u{e007f}]/gu;
 /** The names of EDI's separators, from U+001C on. */
 const SEPARATOR_NAMES = ["FS", "GS", "RS", "US"];
+/** How far into a document the declaration of its encoding is looked for. */
+const DECLARATION_BYTES = 512;
+/** EDIFACT's syntax identifiers from UNOD to UNOK, as parts of ISO 8859. */
+const EDIFACT_PARTS = [2, 5, 7, 3, 4, 6, 8, 9];
 
 /**
  * Decodes bytes in the first encoding in which they are valid. Any bytes are valid in Windows-1252, so ask `isPlausible` next.
@@ -36,14 +40,31 @@ const SEPARATOR_NAMES = ["FS", "GS", "RS", "US"];
  * @returns {Decoded}
  */
 export function decodeAny(bytes) {
-  for (const label of [utf16Of(bytes), "utf-8"]) {
+  for (const label of [utf16Of(bytes), "utf-8", declaredIn(bytes)]) {
     try {
-      if (label) return { encoding: label === "utf-8" ? "UTF-8" : "UTF-16", chars: new TextDecoder(label, { fatal: true }).decode(bytes) };
+      if (!label) continue;
+      const decoder = new TextDecoder(label, { fatal: true });
+      const encoding = decoder.encoding.toUpperCase().replace("WINDOWS", "Windows").replace(/^UTF-16.*/, "UTF-16");
+      return { encoding, chars: decoder.decode(bytes) };
     } catch (error) {
-      if (!(error instanceof TypeError)) throw error;
+      // The bytes are not valid in that encoding, or the document names one that does not exist.
+      if (!(error instanceof TypeError || error instanceof RangeError)) throw error;
     }
   }
   return { encoding: "Windows-1252", chars: new TextDecoder("windows-1252").decode(bytes) };
+}
+
+/**
+ * The encoding that an XML, EDIFACT or HL7 document declares, if it is a part of ISO 8859 or one of Windows' for Europe.
+ * @param {Bytes} bytes
+ */
+function declaredIn(bytes) {
+  const start = String.fromCharCode(...bytes.subarray(0, DECLARATION_BYTES));
+  let label = "";
+  if (start.startsWith("<?xml")) label = /encoding=[^]([a-zA-Z0-9-]*)/.exec(start)?.[1] ?? "";
+  if (/^UN[AB]/.test(start)) label = `iso-8859-${EDIFACT_PARTS[(/UNO([^])/.exec(start)?.[1].charCodeAt(0) ?? 0) - "D".charCodeAt(0)]}`;
+  if (/^\v?MSH/.test(start)) label = `iso-8859-${/\|8859\/([a-zA-Z0-9-]*)/.exec(start)?.[1]}`;
+  return /^(iso-8859-|windows-125)/i.test(label) ? label : null;
 }
 
 /**
