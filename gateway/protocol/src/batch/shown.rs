@@ -1,9 +1,9 @@
 //! Reads the records that a receipt or the web page shows.
 
-use super::Canonical;
 use super::edit::parse_up_to;
 use super::records::{HELD_BYTES_MAX, read_varlong};
-use super::thin::{WholeRecord, WholeRecords};
+use super::thin::WholeRecords;
+use super::{Canonical, Codec};
 use bytes::Bytes;
 use std::error::Error;
 use waybill_types::content::Record;
@@ -49,19 +49,20 @@ pub fn read_some<T>(
     keep: impl Fn(Record) -> T,
 ) -> Result<Vec<T>, Box<dyn Error + Send + Sync>> {
     let wanted = WholeRecords::of(batch)?.filter(|it| !it.as_ref().is_ok_and(|it| i64::from(it.offset_delta) < from));
-    wanted.take(count).map(|whole| record(batch, whole?, PAGE_ITEMS_MAX).map(&keep)).collect()
+    wanted.take(count).map(|whole| record(batch, whole?.bytes.into(), PAGE_ITEMS_MAX).map(&keep)).collect()
 }
 
 /// Passes each record to `take`, with an offset that is relative to the batch. Only one is in memory at a time.
 pub fn read_each(batch: &Canonical, mut take: impl FnMut(Record)) -> Result<(), Box<dyn Error + Send + Sync>> {
-    WholeRecords::of(batch)?.try_for_each(|whole| record(batch, whole?, PAGE_ITEMS_MAX).map(&mut take))
+    WholeRecords::of(batch)?.try_for_each(|whole| record(batch, whole?.bytes.into(), PAGE_ITEMS_MAX).map(&mut take))
 }
 
-fn record(batch: &Canonical, whole: WholeRecord, headers_max: usize) -> Result<Record, Box<dyn Error + Send + Sync>> {
-    let offset = whole.offset_delta.into();
-    let bytes = Bytes::from(whole.bytes);
+/// Parses a record's bytes, which follow its length.
+fn record(batch: &Canonical, bytes: Bytes, headers_max: usize) -> Result<Record, Box<dyn Error + Send + Sync>> {
     let (head, waybill_sandbox::Record { key, value, headers }) = parse_up_to(&bytes, headers_max, "receipts")?;
-    let timestamp_ms = batch.header.base_timestamp_ms.saturating_add(read_varlong(&mut &head[1..])?);
+    let deltas = &mut &head[1..];
+    let timestamp_ms = batch.header.base_timestamp_ms.saturating_add(read_varlong(deltas)?);
+    let offset = i32::try_from(read_varlong(deltas)?)?.into();
     Ok(Record { offset, timestamp_ms, key, value, headers })
 }
 
@@ -71,14 +72,27 @@ fn read(batch: &Bytes, items_max: usize, bytes_max: u64) -> Result<Vec<Record>, 
     batch.check_crc()?;
     let too_many = || format!("a receipt shows batches of up to {items_max} records");
     let mut headers_left = items_max.checked_sub(batch.header.record_count as usize).ok_or_else(too_many)?;
-    let mut all = WholeRecords::up_to(&batch, bytes_max)?;
     let mut records = Vec::new();
-    for whole in &mut all {
-        let record = record(&batch, whole?, headers_left)?;
-        headers_left -= record.headers.len();
-        records.push(record);
-    }
-    if all.is_at_end() { Ok(records) } else { Err("bytes after the last record".into()) }
+    let mut add = |bytes: Bytes| {
+        record(&batch, bytes, headers_left).map(|record| {
+            headers_left -= record.headers.len();
+            records.push(record);
+        })
+    };
+    // Every shared batch is read for its record root. So uncompressed records are not copied.
+    let is_at_end = if batch.header.codec()? == Codec::None && batch.records.len() as u64 <= bytes_max {
+        let mut rest = &batch.records[..];
+        for _ in 0..batch.header.record_count {
+            let length = usize::try_from(read_varlong(&mut rest)?)?;
+            add(batch.records.slice_ref(rest.split_off(..length).ok_or("the last record is cut off")?))?;
+        }
+        rest.is_empty()
+    } else {
+        let mut all = WholeRecords::up_to(&batch, bytes_max)?;
+        all.try_for_each(|whole| add(whole?.bytes.into()))?;
+        all.is_at_end()
+    };
+    if is_at_end { Ok(records) } else { Err("bytes after the last record".into()) }
 }
 
 #[cfg(test)]
