@@ -256,7 +256,7 @@ pub fn consume_repeatedly(target: Target, timing: Timing) -> Rate {
 
 /// A consumer of partition 0, with the default size of a fetch. By default the client would stop fetching for a second
 /// whenever its own queue is full.
-fn eager_reader(broker: &str, topic: &str) -> BaseConsumer {
+pub fn eager_reader(broker: &str, topic: &str) -> BaseConsumer {
     reader_with(broker, topic, &[0], &[("fetch.queue.backoff.ms", "1"), ("fetch.message.max.bytes", "1048576")])
 }
 

@@ -1,6 +1,9 @@
 //! This module measures what the proofs of single records cost: a producer at acme sends as fast as a consumer at its
 //! partner reads, on topics with and without `waybill.record.proofs` in turn.
 
+use std::time::Instant;
+
+use rdkafka::consumer::Consumer;
 use waybill_compat_tests::librdkafka::{create_topics, topics};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{binary, http};
@@ -8,9 +11,9 @@ use waybill_compat_tests::{binary, http};
 use super::load::Load;
 use super::waybill::Companies;
 use crate::against::results::rounded;
-use crate::load::{Target, produce_and_read};
+use crate::load::{Target, eager_reader, produce_and_read};
 use crate::options::Options;
-use crate::report::{await_quiet, processor_time_of};
+use crate::report::{await_quiet, megabytes, processor_time_of};
 use crate::scenarios::Production;
 use crate::timing::Timing;
 
@@ -49,8 +52,8 @@ pub fn run(options: &Options) {
     }
 }
 
-/// Measures one load on new nodes. Roots lag behind by some seconds, since their entries are deferred. The processor
-/// time for those that are left when the load ends counts against its rate, as if it had been spent during the load.
+/// Measures one load on new nodes, from its first record on. Roots lag behind by some seconds, since their entries are
+/// deferred. The processor time for those that are left at the end counts as if it had been spent during the load.
 fn mb_per_second(production: &Production, has_proofs: bool, timing: Timing) -> f64 {
     let topic = "traded";
     let companies = Companies::start(binary::waybill(), &Load::new(1, 1, timing.length), 1, "");
@@ -63,14 +66,16 @@ fn mb_per_second(production: &Production, has_proofs: bool, timing: Timing) -> f
     let pids = [acme, reader].map(|machine| machine.node().pid());
     assert!(await_quiet(&pids, LIMIT), "the nodes do not come to rest");
 
+    let began = Instant::now();
     let target = Target { broker: &acme.kafka(), pids: &pids, topic, partitions: 1 };
-    let rate = produce_and_read(target, &reader.kafka(), production, timing);
+    produce_and_read(target, &reader.kafka(), production, timing);
+    let loaded_for = began.elapsed();
     let before = processor_time_of(&pids);
     let is_behind =
         || [acme, reader].iter().any(|it| http::metric(&it.http(), BACKLOG).is_some_and(|blocks| blocks > 0.0));
     eventually("the nodes have caught up with their roots", 10 * LIMIT, || (!is_behind()).then_some(()));
     let processors = std::thread::available_parallelism().map_or(1, |count| count.get() as u32);
     let catching_up = (processor_time_of(&pids) - before) / processors;
-    let loaded_for = timing.warm_up + timing.length;
-    rate.mb_per_second() * loaded_for.as_secs_f64() / (loaded_for + catching_up).as_secs_f64()
+    let (_, records) = eager_reader(&acme.kafka(), topic).fetch_watermarks(topic, 0, LIMIT).expect("the topic's end");
+    megabytes(records as u64 * production.record_bytes as u64) / (loaded_for + catching_up).as_secs_f64()
 }

@@ -13,6 +13,7 @@
 //!   leaves nothing behind.
 
 use super::path::{self, shared_path};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use std::ops::Range;
 use waybill_types::codec::{Reader, decode_items};
 use waybill_types::content::{Opening, Record};
@@ -22,7 +23,7 @@ use waybill_types::{Codec, Commitment, DecodeError, Digest, Offset, merkle};
 
 /// The tree over the records of one payload. Their offsets count from the batch's first offset.
 pub struct RecordTree<'a> {
-    seed: Digest,
+    salts: Vec<Digest>,
     records: &'a [Record],
     leaves: Vec<Digest>,
 }
@@ -60,9 +61,10 @@ impl<'a> RecordTree<'a> {
     /// Hashes `records`, which must be all records of the opening.
     pub fn new(opening: &Opening, records: &'a [Record]) -> Self {
         let seed = Hasher::digest(b"waybill-seed-v1", &(opening.salt, opening.key).to_bytes());
+        let salts = record_salts(&seed, records.len());
         let mut buffer = Vec::new();
-        let leaf = |(place, record)| leaf_hash(&record_salt(&seed, place), record, &mut buffer);
-        RecordTree { seed, records, leaves: (0..).zip(records).map(leaf).collect() }
+        let leaves = salts.iter().zip(records).map(|(salt, record)| leaf_hash(salt, record, &mut buffer)).collect();
+        RecordTree { salts, records, leaves }
     }
 
     /// Returns the digest that a party signs for these records, as the payload of `batch`.
@@ -75,7 +77,7 @@ impl<'a> RecordTree<'a> {
         let chosen = (0..).zip(self.records).filter(|(_, record)| is_chosen(record.offset));
         let salted = |(place, record): (u32, &Record)| ChosenRecord {
             place,
-            salt: record_salt(&self.seed, place),
+            salt: self.salts[place as usize],
             record: record.clone(),
         };
         let records: Vec<_> = chosen.map(salted).collect();
@@ -143,12 +145,16 @@ fn places(records: &[ChosenRecord]) -> Vec<u64> {
     records.iter().map(|chosen| chosen.place.into()).collect()
 }
 
-/// The tag is short, so that the hash takes a single block of SHA-256.
-fn record_salt(seed: &Digest, place: u32) -> Digest {
-    let mut hasher = Hasher::new(b"waybill-salt-v1");
-    hasher.update(&seed.0);
-    hasher.update(&place.to_be_bytes());
-    hasher.finish()
+/// The salts are a cipher's key stream, which costs far less than a hash for each record. Each seed belongs to one
+/// payload and encrypts nothing else, so the nonce can be fixed.
+fn record_salts(seed: &Digest, count: usize) -> Vec<Digest> {
+    let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &seed.0).expect("a digest is as long as a key"));
+    let mut salts = vec![[0; 32]; count];
+    let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
+    let _tag = key
+        .seal_in_place_separate_tag(nonce, Aad::empty(), salts.as_flattened_mut())
+        .expect("no batch has the two billion records that would exceed the cipher's limit");
+    salts.into_iter().map(Digest).collect()
 }
 
 /// A leaf has the record in our own encoding and not in Kafka's, so that a verifier needs no parser of batches for it.
