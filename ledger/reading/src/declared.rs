@@ -1,6 +1,6 @@
 //! This module finds the encoding that an XML, EDIFACT or HL7 document declares at its start.
 
-use crate::text::Encoding;
+use encoding_rs::{Encoding, WINDOWS_1252};
 
 /// How far into a document its declaration is looked for.
 const START_BYTES: usize = 512;
@@ -8,7 +8,7 @@ const START_BYTES: usize = 512;
 const EDIFACT_PARTS: [u8; 8] = [2, 5, 7, 3, 4, 6, 8, 9];
 
 /// Returns the declared encoding, if it is a part of ISO 8859 or one of Windows' for Europe, and not Windows-1252.
-pub(crate) fn declared_in(bytes: &[u8]) -> Option<Encoding> {
+pub(crate) fn declared_in(bytes: &[u8]) -> Option<&'static Encoding> {
     let start = &bytes[..bytes.len().min(START_BYTES)];
     let after = |mark: &[u8]| Some(&start[memchr::memmem::find(start, mark)? + mark.len()..]);
     let label = match start {
@@ -20,8 +20,8 @@ pub(crate) fn declared_in(bytes: &[u8]) -> Option<Encoding> {
         _ => return None,
     };
     let is_european = label.starts_with("iso-8859-") || label.starts_with("windows-125");
-    let encoding = encoding_rs::Encoding::for_label(label.as_bytes()).filter(|_| is_european)?;
-    (encoding != encoding_rs::WINDOWS_1252).then_some(Encoding::Declared(encoding))
+    let encoding = Encoding::for_label(label.as_bytes()).filter(|_| is_european)?;
+    (encoding != WINDOWS_1252).then_some(encoding)
 }
 
 /// Returns the letters, digits and hyphens with which the bytes begin, in lower case.

@@ -24,7 +24,8 @@
 //! | `avro`, `protobuf` | the two binary formats, written out like JSON |
 //! | `document` | the bounded text into which they are written |
 //! | `layout` | lines and indentation for EDI, JSON and XML |
-//! | `text`, `declared` | encodings, and what is not text |
+//! | `text` | encodings, and what is not text |
+//! | `declared` | the encoding that a document names |
 //! | `numbers` | integers, decimals, floating-point numbers and dates |
 //!
 //! # Deliberately absent

@@ -50,6 +50,11 @@ impl Encoding {
         }
     }
 
+    /// Returns the encoding that a document declares at its start, unless that is one of the usual ones.
+    pub fn declared_in(bytes: &[u8]) -> Option<Encoding> {
+        declared_in(bytes).map(Encoding::Declared)
+    }
+
     /// Recognises UTF-16 by its mark, or by four characters of Latin-1 at the start.
     pub fn utf16_of(bytes: &[u8]) -> Option<Encoding> {
         let units = bytes.as_chunks::<2>().0;
@@ -84,7 +89,7 @@ impl<'a> Text<'a> {
     /// [`Self::is_plausible`] next.
     pub fn decode(bytes: &'a [u8]) -> Self {
         let utf16 = Encoding::utf16_of(bytes).and_then(|encoding| encoding.decode(bytes));
-        utf16.unwrap_or_else(|| Self::decode_narrow(bytes, declared_in(bytes)))
+        utf16.unwrap_or_else(|| Self::decode_narrow(bytes, Encoding::declared_in(bytes)))
     }
 
     /// Decodes bytes as UTF-8, or else in the encoding that their document declares, or else as Windows-1252. UTF-8

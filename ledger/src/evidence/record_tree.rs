@@ -218,6 +218,13 @@ mod tests {
         }
     }
 
+    /// Parties on different releases must compute the same digest. This one was computed from the format's reference.
+    #[test]
+    fn a_digest_never_changes() {
+        let digest = RecordTree::new(&opening(None), &records(2)).digest(&batch());
+        assert_eq!(digest.to_string(), "eb22ee53e5e949a83b911da8a98cbe9dfecdec1bb745ed82eadac5732c353f4f");
+    }
+
     #[test]
     fn the_salt_of_a_sealed_batch_alone_does_not_lead_to_its_digest() {
         let records = records(3);

@@ -1,7 +1,6 @@
 //! This module looks for a text in a file of any size, one window at a time.
 
 use super::{Answer, TextMatcher};
-use crate::declared::declared_in;
 use crate::layout::Syntax;
 use crate::text::{Encoding, Text, foreign_format};
 
@@ -91,7 +90,7 @@ impl FileSearch {
         let mut parts = starts
             .flat_map(|start| cuts(is_last).filter_map(move |cut| window.get(start..window.len().checked_sub(cut)?)));
         let text = parts.find_map(|part| utf16.unwrap_or(Encoding::Utf8).decode(part));
-        let declared = self.beginning.map_or_else(|| declared_in(window), |beginning| beginning.declared);
+        let declared = self.beginning.map_or_else(|| Encoding::declared_in(window), |beginning| beginning.declared);
         let text = text.unwrap_or_else(|| Text::decode_narrow(window, declared));
         let beginning = *self.beginning.get_or_insert_with(|| Beginning {
             is_foreign: foreign_format(window).is_some(),
