@@ -58,8 +58,9 @@ enum RoundError {
 enum Next {
     AtOnce,
     AfterAPause,
-    /// When upkeep is due again, or a missed batch is to be tried again.
-    WhenDue,
+    /// When upkeep is due again, or at this time, at which a missed batch is to be tried again. A round that cannot try
+    /// such batches names no time, because theirs would soon have passed and the task would never rest.
+    WhenDue(Option<Instant>),
 }
 
 /// The worker of one partition.
@@ -81,8 +82,7 @@ pub(crate) async fn run(node: Node, connector: Arc<Connector>, replica: ReplicaH
         match Box::pin(signer.round(&mut cursor, due_before)).await {
             Ok(Next::AtOnce) => tokio::task::yield_now().await,
             Ok(Next::AfterAPause) => sleep(PAUSE_AFTER_SIGNING).await,
-            Ok(Next::WhenDue) => {
-                let retry_at = cursor.as_deref().and_then(Cursor::next_retry);
+            Ok(Next::WhenDue(retry_at)) => {
                 tokio::select! {
                     _ = progress.changed() => {}
                     Ok(()) = siblings.changed() => {}
@@ -119,7 +119,7 @@ impl Signer {
     async fn round(&self, cursor: &mut Option<Box<Cursor>>, due_before: Offset) -> Result<Next, RoundError> {
         let reader = &self.replica.reader;
         if reader.is_empty() || reader.has_files() || !reader.rules().is_some_and(Rules::know_record_roots) {
-            return Ok(Next::WhenDue);
+            return Ok(Next::WhenDue(None));
         }
         let notes = &self.connector.progress().itemised;
         let cursor = match cursor {
@@ -130,16 +130,16 @@ impl Signer {
         let executed = reader.executed_height();
         // A replica can be ahead of our copy of the system ledger, which alone says whether roots are wanted.
         if self.node.global().system().topic(reader.ledger().topic).is_none() {
-            return Ok(Next::WhenDue);
+            return Ok(Next::WhenDue(None));
         }
         if !self.is_wanted() {
             cursor.skip_to(executed);
             cursor.save(notes, reader.ledger())?;
-            return Ok(Next::WhenDue);
+            return Ok(Next::WhenDue(None));
         }
         // After a revocation the cursor waits, so that a new grant lets us sign for what we had received before.
         if !self.node.follows(&self.replica) || self.node.global().is_closed_to(reader.ledger(), self.node.org()) {
-            return Ok(Next::WhenDue);
+            return Ok(Next::WhenDue(None));
         }
         let looks_after = self.node.looks_after(reader.ledger());
         if !looks_after {
@@ -155,7 +155,7 @@ impl Signer {
         Ok(match (due.has_more, has_signed) {
             (true, _) => Next::AtOnce,
             (false, true) => Next::AfterAPause,
-            (false, false) => Next::WhenDue,
+            (false, false) => Next::WhenDue(cursor.next_retry()),
         })
     }
 
