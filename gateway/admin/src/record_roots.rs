@@ -23,8 +23,7 @@ pub(crate) async fn await_roots(node: &Node, topic: TopicId, selection: &Selecti
     let is_expected = async || {
         let node = node.clone();
         let selection = selection.clone();
-        let lacking =
-            blocking(move || first_without_roots(node.global(), topic, &selection).map(|found| (node, found)));
+        let lacking = blocking(move || first_unsigned(&node, topic, &selection).map(|found| (node, found)));
         let Some((node, Some((ledger, offset)))) = lacking.await.or_log("an export does not wait for roots") else {
             return false;
         };
@@ -42,12 +41,24 @@ pub(crate) async fn await_roots(node: &Node, topic: TopicId, selection: &Selecti
     }
 }
 
+/// Returns the first batch that the selection cuts, and whose newest payload lacks a party's root.
+fn first_unsigned(
+    node: &Node,
+    topic: TopicId,
+    selection: &Selection,
+) -> Result<Option<(LedgerId, Offset)>, ExportError> {
+    first_without_roots(node.global(), topic, selection, |ledger, offset| {
+        let Some(replica) = node.replica(ledger) else { return Ok(0) };
+        Ok(replica.reader.entry_at(offset)?.map_or(0, |entry| entry.former().len()))
+    })
+}
+
 /// Says why the record at an offset can only be proved with its whole batch now, if that is so. It does not wait.
 pub fn why_only_whole(node: &Node, ledger: LedgerId, offset: Offset) -> Result<Option<String>, ExportError> {
     let topic = ledger.topic.to_string();
     let selection =
         Selection { topic, partition: Some(ledger.partition), offsets: offset..=offset, receiver: None, only: None };
-    if first_without_roots(node.global(), ledger.topic, &selection)?.is_none() {
+    if first_unsigned(node, ledger.topic, &selection)?.is_none() {
         return Ok(None);
     }
     let reason = why_never_signed(node, ledger, offset).map_err(SourceError::from)?;

@@ -156,10 +156,14 @@ fn leaf_with(
 
 /// Returns the first batch that the selection cuts, and for whose single records a party has not signed so far. It
 /// reads no payload, so an export can cheaply wait for roots that are on their way.
+///
+/// `rewrites_of` says how often the batch at an offset is known to have been rewritten. An export reads the newest
+/// payload, which exists before the global ledger has its `Rewrite`.
 pub fn first_without_roots(
     global: &GlobalLedger,
     topic: TopicId,
     selection: &Selection,
+    rewrites_of: impl Fn(LedgerId, Offset) -> Result<usize, SourceError>,
 ) -> Result<Option<(LedgerId, Offset)>, ExportError> {
     let known = global.topic_by_id(topic).ok_or_else(|| ExportError::UnknownTopic(selection.topic.clone()))?;
     for cursor in Cursor::all(global, &known, selection)? {
@@ -167,7 +171,7 @@ pub fn first_without_roots(
         for offsets in cursor.cut_batches(global)? {
             let Some(span) = cursor.view.spans(offsets, 1)?.pop() else { continue };
             let payloads = global.payloads_of(ledger, std::slice::from_ref(&span.batch)).map_err(SourceError::from)?;
-            let revision = payloads.len().saturating_sub(1) as u32;
+            let revision = payloads.len().saturating_sub(1).max(rewrites_of(ledger, span.first)?) as u32;
             let is_asked_for = |party: &OrgId| {
                 *party == span.batch.sender || selection.receiver.as_ref().is_none_or(|only| only == party)
             };
