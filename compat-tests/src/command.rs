@@ -30,7 +30,8 @@ impl Finished {
     /// Returns `self` if the command succeeded. Otherwise panics with its output.
     #[track_caller]
     pub fn expect_success(self, what: &str) -> Self {
-        assert!(self.status.success(), "{what}: {}\n{}\n{}", self.status, self.text(), self.stderr);
+        // The error comes first, because CI's summary of a failure ends at the first empty line.
+        assert!(self.status.success(), "{what}: {}\n{}\n{}", self.status, self.stderr, self.text());
         self
     }
 }
