@@ -56,6 +56,7 @@ impl Delivery {
             sealing: None,
             in_place: false,
             is_dropped: false,
+            is_own_copy: true,
             ..BatchRef::from(permit)
         };
         let mut payloads = Vec::with_capacity(permits.len());

@@ -35,8 +35,8 @@ pub(crate) struct BatchRef {
     pub in_place: bool,
     /// Whether its file is dropped, so that it may be left only at nodes that keep it for a sink.
     pub is_dropped: bool,
-    /// Whether it is permitted only as [our own copy](ReadPermit::is_for_own_copy), so that no partner may be asked for
-    /// it.
+    /// Whether it is wanted, or [permitted](ReadPermit::is_for_own_copy), only as our own copy. No partner is asked for
+    /// it then, and a node that lacks it has lost nothing.
     pub is_own_copy: bool,
     /// The payloads that the sender has replaced by rewrites, oldest first. A connector that has not replaced its copy
     /// yet serves one of these.

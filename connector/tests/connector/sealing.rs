@@ -2,6 +2,7 @@
 //! can give one node a false view.
 
 use crate::network::*;
+use metrics_exporter_prometheus::PrometheusBuilder;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -276,4 +277,24 @@ async fn a_node_that_is_behind_has_not_lost_a_key_that_its_sibling_has_removed()
     for offset in [deleted, rewritten] {
         assert_eq!(read(behind, offset, soon()).await, Err(PullError::Rewritten { node: ahead.node }.into()));
     }
+}
+
+#[tokio::test]
+async fn a_siblings_copy_without_its_key_raises_no_alarm() {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    let has_counted_a_loss = || recorder.handle().render().contains("waybill_connector_lost_keys_total");
+    let [holder, sibling] = &network(["acme", "acme"]).map(|member| Site::serve(&member, &["acme"], quick()));
+    // A queue settles one request for a key before it takes the next, so the second shows that the first is over.
+    for offset in [0, 1] {
+        let stored = holder.connector.keep(vec![format!("{BATCH} {offset}").into()], PLAIN).await.unwrap();
+        let send = SendEntry { attributes: KeyOnPull.attributes(), ..metadata(&stored, 1) };
+        let keyless = Arc::new(entry(&holder.org, offset, send));
+        [holder, sibling].iter().for_each(|site| site.view.append(keyless.clone()));
+        let permits = [sibling.permit(offset)];
+        let reading = sibling.connector.own_copies(&permits, None, soon());
+        let (copies, (), ()) = tokio::join!(reading, publish(sibling, sibling), publish(sibling, holder));
+        assert!(matches!(copies[..], [Ok(None)]), "{copies:?}");
+    }
+    assert!(!has_counted_a_loss());
 }
