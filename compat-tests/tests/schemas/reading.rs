@@ -48,9 +48,12 @@ fn records_and_keys_are_read_by_their_shared_schemas() {
         acme.says(&format!("access grant globex {topic}"));
         create_topic(&acme.kafka(), topic, 1, &[("waybill.schemas", "acme")]).expect("a new topic");
         produce_together(&acme.kafka(), topic, &[], &[record(value.clone())]);
-        let reading =
-            finds(&globex, &format!("{topic} --text ZÜRICH --ignore-case"), 1)["matches"][0]["value_reading"].take();
-        assert!(reading["name"].as_str().unwrap().starts_with(&format!("{name}, schema ")), "{reading}");
+        // A search can find the record before its schema has arrived, and then reads it without one.
+        let reading = eventually("the record is read by its schema", LIMIT, || {
+            let mut found = finds(&globex, &format!("{topic} --text ZÜRICH --ignore-case"), 1);
+            let reading = found["matches"][0]["value_reading"].take();
+            reading["name"].as_str().unwrap().starts_with(&format!("{name}, schema ")).then_some(reading)
+        });
         assert!(reading["text"].as_str().unwrap().starts_with("{\n  \"to\": {\n    \"city\": \"Z"), "{reading}");
         finds(&globex, &format!("{topic} --text Basel"), 0);
     }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use waybill_compat_tests::librdkafka::{
-    COMPACTED_AT_ONCE, Record, create_shared_topic, group_consumer, keyed, produce_texts, produce_together, text,
+    COMPACTED_AT_ONCE, Record, create_shared_topic, create_topic, group_consumer, keyed, produce_texts,
+    produce_together, text,
 };
 use waybill_compat_tests::organisations::{ACME_NODES, Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
@@ -82,11 +83,11 @@ fn a_receipt_with_content_outlives_the_grant(organisations: &Organisations, bob:
     eventually("acme has signed for it", LIMIT, || get("/ui/receipt/content").find("forty bolts"));
     eventually("acme has signed for its single records", LIMIT, || alone().find("forty bolts"));
 
-    create_shared_topic(globex, "unproved", 1, &[("waybill.record.proofs", "false")]);
+    create_topic(globex, "unproved", 1, &[("waybill.record.proofs", "false")]).expect("a new topic");
     produce_together(globex, "unproved", &[], &[text("forty bolts"), text("nuts")]);
     let page = eventually("the page says why it offers only the batch", LIMIT, || {
         let page = bob.door.get("/ui/receipt?topic=unproved&partition=0&offset=0", &bob.cookie);
-        page.contains("because the topic has waybill.record.proofs=false").then_some(page)
+        page.contains("because <bdi>the topic has waybill.record.proofs=false").then_some(page)
     });
     assert!(page.contains("discloses up to 1 other record.") && !page.contains("with this record"));
 

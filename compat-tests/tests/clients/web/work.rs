@@ -113,7 +113,7 @@ fn a_topic_is_created_changed_and_shared(acme: &Machine, globex: &Machine, brows
 
 fn a_record_leads_to_its_receipt(browser: &Browser) {
     browser.follow("Browse records");
-    browser.wait_for("null one book Show receipt");
+    browser.wait_for("null one book UTF-8 text · Save Show receipt");
     browser.fill("From", "1");
     browser.press("Show");
     browser.wait_for("Offsets 1–2 of 0–2");
