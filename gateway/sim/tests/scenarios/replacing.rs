@@ -145,7 +145,8 @@ fn a_node_with_the_only_copy_of_a_batch_is_replaced_only_after_it_has_handed_tha
         sim.says("acme", &format!("invite acme --replace {old}"), "may have the only copy of 1 batch");
         let said = sim.join_further_while("acme-4", &code, |sim| {
             sim.sleep(A_WHILE);
-            sim.start(&["acme-3"]);
+            // The node can hand its batch over, and be replaced, before it has ever been ready.
+            sim.spawn("acme-3");
             // If acme has the batch before it counts acme-3 as running, it replaces that node in one step, which needs
             // no partner's approval.
             sim.eventually("acme-4 is admitted", |sim| {
