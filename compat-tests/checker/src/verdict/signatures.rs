@@ -54,8 +54,12 @@ impl Verdict<'_> {
                     let alerts = verdict.alerts(verdict.setup.first_node_of(party))?;
                     let has_lost_content =
                         verdict.was_restored(party) && alerts.iter().any(|alert| alert.kind == ARCHIVE_INCOMPLETE);
+                    // A restored node's signatures wait until its partners know it, which can outlast the short
+                    // `evidence.retention` of a test. Its archive has then taken an expired batch unsigned, for good.
+                    let may_sign_too_late = verdict.setup.forgets_evidence && verdict.was_restored(party);
                     let stories = verdict.archived(party, log)?;
                     let lacking = records.into_iter().filter_map(|record| {
+                        let needs_signature = needs_signature && !(may_sign_too_late && log.may_expire(record.number));
                         Some((record, lack_in_archive(&stories, log, record, party, needs_signature)?))
                     });
                     let is_lost =
