@@ -21,9 +21,9 @@ const RECENT_MAX: usize = 256;
 /// A node that does not look after the partition stays at least this far behind. If it takes over, it reads those
 /// blocks, and signs for what the other node had not reached.
 const STANDBY_LAG: Duration = Duration::from_secs(300);
-/// The saved cursor may be this many blocks behind. Saving costs a sync, whereas reading a block again after a restart
-/// only finds that its batches are signed for.
-const UNSAVED_BLOCKS_MAX: Height = 15;
+/// The saved cursor may be this many blocks behind. A saved note causes a later sync, whereas reading a block again
+/// after a restart only finds that its batches are signed for.
+const UNSAVED_BLOCKS_MAX: Height = 63;
 
 /// One partition's progress.
 pub(super) struct Cursor {
@@ -73,7 +73,9 @@ impl Cursor {
     pub fn save(&mut self, notes: &Notes, ledger: LedgerId) -> Result<(), StoreError> {
         let note = Note { height: self.height, epoch: self.epoch, missed: self.missed.keys().copied().collect() };
         let is_near = (self.saved.height..=self.saved.height + UNSAVED_BLOCKS_MAX).contains(&note.height);
-        if !is_near || note.epoch != self.saved.epoch || note.missed != self.saved.missed {
+        // The start of a ledger is the same in every epoch, so a quiet partition needs no note at all.
+        let is_of_other_epoch = self.saved.height > 0 && note.epoch != self.saved.epoch;
+        if !is_near || is_of_other_epoch || note.missed != self.saved.missed {
             notes.write(ledger, &note)?;
             self.saved = note;
         }

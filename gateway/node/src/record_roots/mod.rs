@@ -58,8 +58,8 @@ enum RoundError {
 enum Next {
     AtOnce,
     AfterAPause,
-    /// When upkeep is due again, or at this time, at which a missed batch is to be tried again. A round that cannot try
-    /// such batches names no time, because theirs would soon have passed and the task would never rest.
+    /// When upkeep is due again, or at the given time for retrying a missed batch. A round that cannot retry gives no
+    /// time, because a time in the past would make the task spin.
     WhenDue(Option<Instant>),
 }
 
