@@ -11,6 +11,8 @@ use crate::groups::Delivery;
 const UNSTORED_MAX: Duration = Duration::from_millis(200);
 /// A node may owe a receipt for this long: it defers evidence for up to 25 s, and then has to submit it.
 const OWED_MAX: Duration = Duration::from_secs(30);
+/// After the loss of its disk, a node is restored and known to its partners within this time.
+const KNOWN_AGAIN_WITHIN: Duration = Duration::from_secs(120);
 
 /// The kinds of alert by which a node says that it cannot store what its consumers get.
 pub(crate) const NO_ROOM_ALERTS: [&str; 2] = ["not-stored", "over-budget"];
@@ -50,6 +52,14 @@ impl Lapse {
             && delivery.asked_at <= *self.during.end()
             && delivery.got_at >= *self.during.start()
     }
+
+    /// Whether a restored node may have served a record before its partners knew it. Its signature waits until they do.
+    pub(crate) fn delays(&self, organisation: &str, delivery: &Delivery) -> bool {
+        let lost_at = *self.during.end();
+        (self.organisation, self.cause) == (organisation, Cause::LostDisk)
+            && delivery.got_at >= lost_at
+            && delivery.asked_at <= lost_at + KNOWN_AGAIN_WITHIN
+    }
 }
 
 #[test]
@@ -61,5 +71,17 @@ fn a_crash_covers_only_the_last_200_ms_of_its_own_organisation() {
         let delivery = Delivery { record, asked_at: at(asked_ms), got_at: at(got_ms) };
         assert_eq!(crash.covers("globex", &delivery), is_covered, "{delivery:?}");
         assert!(!crash.covers("initech", &delivery));
+    }
+}
+
+#[test]
+fn a_lost_disk_delays_only_the_signatures_of_the_next_two_minutes() {
+    let at = Duration::from_secs;
+    let [lost_disk, crash] = [Cause::LostDisk, Cause::Crash].map(|cause| Lapse::new("globex", cause, at(50)..=at(50)));
+    let record = crate::history::Seen { partition: 0, offset: 0, number: 0 };
+    for (second, is_delayed) in [(49, false), (51, true), (170, true), (171, false)] {
+        let delivery = Delivery { record, asked_at: at(second), got_at: at(second) };
+        assert_eq!(lost_disk.delays("globex", &delivery), is_delayed, "{delivery:?}");
+        assert!(!lost_disk.delays("initech", &delivery) && !crash.delays("globex", &delivery));
     }
 }

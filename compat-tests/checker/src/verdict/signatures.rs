@@ -54,13 +54,11 @@ impl Verdict<'_> {
                     let alerts = verdict.alerts(verdict.setup.first_node_of(party))?;
                     let has_lost_content =
                         verdict.was_restored(party) && alerts.iter().any(|alert| alert.kind == ARCHIVE_INCOMPLETE);
-                    // A restored node's signatures wait until its partners know it, which can outlast the short
-                    // `evidence.retention` of a test. Its archive has then taken an expired batch unsigned, for good.
-                    let may_sign_too_late = verdict.setup.forgets_evidence && verdict.was_restored(party);
+                    let late = verdict.signed_too_late(log, party, &lapses);
                     let stories = verdict.archived(party, log)?;
                     let lacking = records.into_iter().filter_map(|record| {
-                        let needs_signature = needs_signature && !(may_sign_too_late && log.may_expire(record.number));
-                        Some((record, lack_in_archive(&stories, log, record, party, needs_signature)?))
+                        let must_be_signed = needs_signature && !late.contains(&record);
+                        Some((record, lack_in_archive(&stories, log, record, party, must_be_signed)?))
                     });
                     let is_lost =
                         |record: &Seen| has_lost_content && log.precedes_lapse(record.number, party, Cause::LostDisk);
@@ -73,8 +71,19 @@ impl Verdict<'_> {
         )
     }
 
-    /// The records for which each partner owes a receipt: all that its consumers got, unless a lapse excuses that.
-    fn owed(&mut self, log: &Log, lapses: &[Lapse]) -> Result<BTreeMap<&'static str, BTreeSet<Seen>>, Finding> {
+    /// The records for which a restored party may have signed only after its short `evidence.retention` had removed
+    /// their evidence. Its archive cannot add such a signature.
+    fn signed_too_late(&self, log: &Log, party: &str, lapses: &[Lapse]) -> BTreeSet<Seen> {
+        if !self.setup.forgets_evidence || !self.was_restored(party) {
+            return BTreeSet::new();
+        }
+        let deliveries = self.got_by_partners(log).remove(party).unwrap_or_default();
+        let delayed = deliveries.iter().filter(|delivery| lapses.iter().any(|lapse| lapse.delays(party, delivery)));
+        delayed.map(|delivery| delivery.record).filter(|record| log.may_expire(record.number)).collect()
+    }
+
+    /// What the consumers of each partner got from a topic.
+    fn got_by_partners(&self, log: &Log) -> BTreeMap<&'static str, Vec<Delivery>> {
         let mut got = BTreeMap::<_, Vec<Delivery>>::new();
         for group in &log.groups {
             got.entry(group.organisation).or_default().extend(&group.deliveries);
@@ -83,9 +92,13 @@ impl Verdict<'_> {
             got.entry(*organisation).or_default().extend(deliveries);
         }
         got.remove(log.owner);
+        got
+    }
 
+    /// The records for which each partner owes a receipt: all that its consumers got, unless a lapse excuses that.
+    fn owed(&mut self, log: &Log, lapses: &[Lapse]) -> Result<BTreeMap<&'static str, BTreeSet<Seen>>, Finding> {
         let mut owed = BTreeMap::new();
-        for (reader, deliveries) in got {
+        for (reader, deliveries) in self.got_by_partners(log) {
             let alerts = self.alerts(self.setup.first_node_of(reader))?;
             let has_reported_no_room = alerts.iter().any(|alert| NO_ROOM_ALERTS.contains(&alert.kind.as_str()));
             let is_excused = |delivery: &&Delivery| {
