@@ -438,11 +438,9 @@ impl Fetcher {
             Some(Err(DeliverError::Pull(PullError::Rewritten { .. }))) if commitment != batch.commitment => {
                 storage.dispose(&[Removal { sender: batch.sender.clone(), commitment }], &[], Disposal::Remove).await?;
             }
-            // One of our nodes can have a payload whose key is still on its way to it.
-            Some(Err(_)) if batch.is_own_copy => {}
             // A key is removed together with its payload. If the payload has been rewritten or removed since the job
-            // began, a missing key is not a loss.
-            Some(Err(error)) if error.is_key_lost() && self.is_current(job) => {
+            // began, a missing key is not a loss. Nor is it for one of our own copies, whose key may be on its way.
+            Some(Err(error)) if error.is_key_lost() && !batch.is_own_copy && self.is_current(job) => {
                 if error == DeliverError::KeyLost && delivery.key_loss(batch).await != KeyLoss::Final {
                     tracing::debug!(ledger = %self.ledger, offset = batch.first, "no node has the key of a rewrite");
                     return Ok(false);

@@ -255,19 +255,21 @@ async fn a_batch_without_a_key_is_a_named_error_on_both_sides_and_on_the_ledger(
     sender.reports.wait(|all| all.iter().any(says_so)).await;
 }
 
+/// Stores a payload without a key, and returns an entry that announces it as sealed.
+async fn keyless(holder: &Site, offset: Offset, version: u32) -> BatchEntry {
+    let stored = holder.connector.keep(vec![format!("{BATCH} {offset} {version}").into()], PLAIN).await.unwrap();
+    entry(&holder.org, offset, SendEntry { attributes: KeyOnPull.attributes(), ..metadata(&stored, 1) })
+}
+
 #[tokio::test]
 async fn a_node_that_is_behind_has_not_lost_a_key_that_its_sibling_has_removed() {
     let [behind, ahead] = &network(["acme", "acme"]).map(|member| Site::serve(&member, &["acme"], quick()));
-    let keyless = async |offset, version| {
-        let stored = behind.connector.keep(vec![format!("{BATCH} {version}").into()], PLAIN).await.unwrap();
-        entry(&behind.org, offset, SendEntry { attributes: KeyOnPull.attributes(), ..metadata(&stored, 1) })
-    };
     let [deleted, rewritten, lost] = [0, 1, 2];
     for offset in [deleted, rewritten, lost] {
-        let sent = Arc::new(keyless(offset, 0).await);
+        let sent = Arc::new(keyless(behind, offset, 0).await);
         [behind, ahead].iter().for_each(|site| site.view.append(sent.clone()));
     }
-    let mut rewrite = keyless(rewritten, 1).await;
+    let mut rewrite = keyless(behind, rewritten, 1).await;
     rewrite.versions = Some([behind.permit(rewritten).entry().version(), rewrite.version()].into());
     ahead.view.append(Arc::new(rewrite));
     ahead.view.delete_before(rewritten);
@@ -283,18 +285,15 @@ async fn a_node_that_is_behind_has_not_lost_a_key_that_its_sibling_has_removed()
 async fn a_siblings_copy_without_its_key_raises_no_alarm() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let _recording = metrics::set_default_local_recorder(&recorder);
-    let has_counted_a_loss = || recorder.handle().render().contains("waybill_connector_lost_keys_total");
     let [holder, sibling] = &network(["acme", "acme"]).map(|member| Site::serve(&member, &["acme"], quick()));
     // A queue settles one request for a key before it takes the next, so the second shows that the first is over.
     for offset in [0, 1] {
-        let stored = holder.connector.keep(vec![format!("{BATCH} {offset}").into()], PLAIN).await.unwrap();
-        let send = SendEntry { attributes: KeyOnPull.attributes(), ..metadata(&stored, 1) };
-        let keyless = Arc::new(entry(&holder.org, offset, send));
-        [holder, sibling].iter().for_each(|site| site.view.append(keyless.clone()));
+        let sent = Arc::new(keyless(holder, offset, 0).await);
+        [holder, sibling].iter().for_each(|site| site.view.append(sent.clone()));
         let permits = [sibling.permit(offset)];
         let reading = sibling.connector.own_copies(&permits, None, soon());
         let (copies, (), ()) = tokio::join!(reading, publish(sibling, sibling), publish(sibling, holder));
         assert!(matches!(copies[..], [Ok(None)]), "{copies:?}");
     }
-    assert!(!has_counted_a_loss());
+    assert!(!recorder.handle().render().contains("waybill_connector_lost_keys_total"));
 }

@@ -23,7 +23,7 @@ pub(crate) async fn await_roots(node: &Node, topic: TopicId, selection: &Selecti
     let is_expected = async || {
         let node = node.clone();
         let selection = selection.clone();
-        let lacking = blocking(move || first_unsigned(&node, topic, &selection).map(|found| (node, found)));
+        let lacking = blocking(move || first_lacking_a_root(&node, topic, &selection).map(|found| (node, found)));
         let Some((node, Some((ledger, offset)))) = lacking.await.or_log("an export does not wait for roots") else {
             return false;
         };
@@ -42,7 +42,7 @@ pub(crate) async fn await_roots(node: &Node, topic: TopicId, selection: &Selecti
 }
 
 /// Returns the first batch that the selection cuts, and whose newest payload lacks a party's root.
-fn first_unsigned(
+fn first_lacking_a_root(
     node: &Node,
     topic: TopicId,
     selection: &Selection,
@@ -58,7 +58,7 @@ pub fn why_only_whole(node: &Node, ledger: LedgerId, offset: Offset) -> Result<O
     let topic = ledger.topic.to_string();
     let selection =
         Selection { topic, partition: Some(ledger.partition), offsets: offset..=offset, receiver: None, only: None };
-    if first_unsigned(node, ledger.topic, &selection)?.is_none() {
+    if first_lacking_a_root(node, ledger.topic, &selection)?.is_none() {
         return Ok(None);
     }
     let reason = why_never_signed(node, ledger, offset).map_err(SourceError::from)?;

@@ -8,7 +8,7 @@ const START_BYTES: usize = 512;
 const EDIFACT_PARTS: [u8; 8] = [2, 5, 7, 3, 4, 6, 8, 9];
 
 /// Returns the declared encoding, if it is a part of ISO 8859 or one of Windows' for Europe, and not Windows-1252.
-pub(crate) fn declared_in(bytes: &[u8]) -> Option<&'static Encoding> {
+pub(crate) fn european_encoding(bytes: &[u8]) -> Option<&'static Encoding> {
     let start = &bytes[..bytes.len().min(START_BYTES)];
     let after = |mark: &[u8]| Some(&start[memchr::memmem::find(start, mark)? + mark.len()..]);
     let label = match start {

@@ -1,6 +1,6 @@
 //! This module decides whether bytes are text and in which encoding, and makes every character visible.
 
-use crate::declared::declared_in;
+use crate::declared::european_encoding;
 use encoding_rs::{UTF_16BE, UTF_16LE, WINDOWS_1252};
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -50,9 +50,10 @@ impl Encoding {
         }
     }
 
-    /// Returns the encoding that a document declares at its start, unless that is one of the usual ones.
+    /// Returns the encoding that a document declares at its start. UTF-8, UTF-16 and Windows-1252 give `None`, because
+    /// they are recognised without a declaration.
     pub fn declared_in(bytes: &[u8]) -> Option<Encoding> {
-        declared_in(bytes).map(Encoding::Declared)
+        european_encoding(bytes).map(Encoding::Declared)
     }
 
     /// Recognises UTF-16 by its mark, or by four characters of Latin-1 at the start.
