@@ -46,20 +46,22 @@ impl Lapse {
         Lapse { organisation, cause, during: accident.start().saturating_sub(before)..=*accident.end() }
     }
 
-    /// Whether the node may have served a record during this lapse. It did so between the fetch and its answer.
+    /// Whether the node may have served a record during this lapse.
     pub(crate) fn covers(&self, organisation: &str, delivery: &Delivery) -> bool {
-        self.organisation == organisation
-            && delivery.asked_at <= *self.during.end()
-            && delivery.got_at >= *self.during.start()
+        self.organisation == organisation && may_be_served_during(delivery, &self.during)
     }
 
     /// Whether a restored node may have served a record before its partners knew it. Its signature waits until they do.
     pub(crate) fn delays(&self, organisation: &str, delivery: &Delivery) -> bool {
         let lost_at = *self.during.end();
         (self.organisation, self.cause) == (organisation, Cause::LostDisk)
-            && delivery.got_at >= lost_at
-            && delivery.asked_at <= lost_at + KNOWN_AGAIN_WITHIN
+            && may_be_served_during(delivery, &(lost_at..=lost_at + KNOWN_AGAIN_WITHIN))
     }
+}
+
+/// A node serves a record at some time between the fetch and its answer.
+fn may_be_served_during(delivery: &Delivery, period: &RangeInclusive<Duration>) -> bool {
+    delivery.asked_at <= *period.end() && delivery.got_at >= *period.start()
 }
 
 #[test]

@@ -50,8 +50,8 @@ impl Encoding {
         }
     }
 
-    /// Returns the encoding that a document declares at its start. UTF-8, UTF-16 and Windows-1252 give `None`, because
-    /// they are recognised without a declaration.
+    /// Returns the encoding of ISO 8859 or Windows-125x that a document declares at its start. Every other encoding
+    /// gives `None`. So does Windows-1252, which is recognised without a declaration, as UTF-8 and UTF-16 are.
     pub fn declared_in(bytes: &[u8]) -> Option<Encoding> {
         european_encoding(bytes).map(Encoding::Declared)
     }
