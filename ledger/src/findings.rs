@@ -90,6 +90,7 @@ checks! {
     SourceSkipped, "source-skipped", "A source cannot send, move or delete one of its files, and continues with the others.";
     SourcePaused, "source-paused", "A source cannot read its folder or bucket, or cannot write to its topic.";
     SourceDeclined, "source-declined", "A reader has declined a source's topic. The originals that it lacks are kept.";
+    SourceUnread, "source-unread", "No partner reads a source's topic, so its files reach nobody: share it, or declare the source private.";
     SinkRefused, "sink-refused", "A sink has left out a file whose name is unsafe, or is taken by another file.";
     SinkPaused, "sink-paused", "A sink is full or cannot write, and will resume when it can.";
     ReloadRefused, "reload-refused", "The configuration has a mistake. The node keeps its old sources, sinks and archive, and would not start again.";
@@ -103,6 +104,7 @@ checks! {
     ExtractRefused, "extract-refused", "A node of the core has listed entries of the system ledger that it cannot prove, or that contradict earlier ones.";
     FeedLow, "feed-low", "A regular feed has stopped, or has fallen far below its usual level.";
     FeedSilent, "feed-silent", "A topic has not received what it expects.";
+    TermRefused, "term-refused", "A partner has joined, and could not be given something that its invitation promised: run `waybill apply`.";
     OverBudget, "over-budget", "A partner has used up its budget, or the disk's room for it, so more is fetched only for clients, and is not signed for.";
     NameRefused, "name-refused", "A write was refused, because its plain name leads to a partner that you have not chosen for it.";
     NameHidden, "name-hidden", "A name of your own hides a topic that a partner has granted: what is written under it stays at home.";

@@ -37,6 +37,7 @@ impl Check {
             | Check::SourceDeclined
             | Check::SourcePaused
             | Check::SourceSkipped
+            | Check::SourceUnread
             | Check::TimeStampDelayed
             | Check::TwoSuccessors
             | Check::Unordered => Some(Condition::OfNode),

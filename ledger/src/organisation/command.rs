@@ -14,11 +14,14 @@ use super::quotas::QuotaChange;
 use super::restoring::RestorePart;
 use super::shares::SaveShareGroup;
 use super::sinks::{Archived, SinkId, Unwritten};
+use super::terms::TermsCommand;
 use super::txns::{ProducerEpoch, TxnCommand, TxnError};
 use super::users::{UserChange, UserOutcome};
+use crate::full_name::FullName;
 use crate::state_machine::home::{HomeAnswer, HomeCommand};
 use bytes::Bytes;
-use waybill_types::ids::{NodeId, Offset, TopicId};
+use std::collections::BTreeSet;
+use waybill_types::ids::{NodeId, Offset, OrgId, TopicId};
 use waybill_types::{Codec, codec_enum, codec_struct};
 
 /// One change of the organisation's state.
@@ -87,6 +90,10 @@ pub enum Command {
     ReceiptArchive((SinkId, Option<Archived>)),
     /// Changes one of our choices as the reader of a topic, and keeps the others. Needs rules 0.5.
     Choose(Choose),
+    /// Makes a user the clerk for these partners, or takes that role away. Needs rules 0.5.
+    Clerk((String, Option<BTreeSet<OrgId>>)),
+    /// Changes or applies what an invited partner gets when it joins. Needs rules 0.5.
+    Terms(TermsCommand),
 }
 codec_enum!(Command {
     1 => CommitOffsets(it),
@@ -120,6 +127,8 @@ codec_enum!(Command {
     46 => SaveShareGroup(it),
     50 => EraseOwn(it),
     51 => Choose(it),
+    52 => Clerk(it),
+    53 => Terms(it),
 });
 
 /// A coordinator's command.
@@ -218,8 +227,16 @@ pub enum Configured {
     Broker(Option<NodeId>),
     /// Our organisation's own choices for reading a topic, whoever owns it.
     Reading(TopicId),
+    /// Such choices about a partner's topic that were made before the topic came. Needs rules 0.5.
+    ReadingByName(FullName),
 }
-codec_enum!(Configured { 1 => Group(it), 2 => Broker(it), 3 => Reading(it) });
+codec_enum!(Configured { 1 => Group(it), 2 => Broker(it), 3 => Reading(it), 4 => ReadingByName(it) });
+
+impl From<TopicId> for Configured {
+    fn from(topic: TopicId) -> Self {
+        Configured::Reading(topic)
+    }
+}
 
 /// Replaces all settings of a group or broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -231,11 +248,11 @@ pub struct Configure {
 }
 codec_struct!(Configure { resource, settings });
 
-/// Changes one setting of [`Configured::Reading`], provided that it still has the value which the proposer has seen.
+/// Changes one of our choices as the reader of a topic, provided that it still has the value which the proposer has seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choose {
-    /// The topic that the choice is about.
-    pub topic: TopicId,
+    /// The topic that the choice is about, by its id or its name.
+    pub resource: Configured,
     /// The name of the setting.
     pub name: String,
     /// The value that the setting must have now, or `None` if it must be absent.
@@ -243,7 +260,7 @@ pub struct Choose {
     /// The new value, or `None` to remove the setting.
     pub value: Option<String>,
 }
-codec_struct!(Choose { topic, name, expected, value });
+codec_struct!(Choose { resource, name, expected, value });
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -298,6 +315,10 @@ pub enum Answer {
     Sink,
     /// Whether the erasure was recorded. It is not if it is invalid, or the partition has too many erasures.
     ErasedOwn(bool),
+    /// Whether the user was a clerk before.
+    Clerk(bool),
+    /// How many terms were added or cancelled.
+    Terms(u32),
 }
 codec_enum!(Answer {
     1 => OffsetsCommitted(it),
@@ -325,6 +346,8 @@ codec_enum!(Answer {
     40 => Partners,
     44 => Sink,
     50 => ErasedOwn(it),
+    52 => Clerk(it),
+    53 => Terms(it),
 });
 
 /// A contiguous range of producer ids.
@@ -405,5 +428,14 @@ pub enum Refusal {
     /// The setting does not have the value that a [`Choose`] expects.
     #[error("the choice has changed since")]
     ChoiceChanged = 17,
+    /// The organisation has reached its limit of clerks.
+    #[error("the organisation has reached its limit of clerks")]
+    TooManyClerks = 18,
+    /// The organisation has reached its limit of terms.
+    #[error("too many grants, budgets, feeds and requests wait for partners to join")]
+    TooManyTerms = 19,
+    /// The term that a command was to carry out does not wait any more.
+    #[error("the term has been cancelled or applied")]
+    TermCancelled = 20,
 }
 codec_enum!(Refusal as u8);

@@ -12,6 +12,7 @@ pub mod access_keys;
 mod acls;
 mod address_range;
 pub mod alerts;
+pub mod clerks;
 mod command;
 pub mod events;
 mod gateways;
@@ -25,6 +26,7 @@ mod restoring;
 mod shares;
 pub mod sinks;
 mod state;
+pub mod terms;
 mod txns;
 mod users;
 
@@ -165,14 +167,22 @@ impl Organisation {
     }
 
     /// Returns the value of one of our organisation's own settings for reading a topic.
-    pub fn reading(&self, topic: TopicId, name: &str) -> Option<String> {
+    pub fn reading(&self, topic: impl Into<Configured>, name: &str) -> Option<String> {
         let state = self.state.read();
-        state
-            .settings
-            .get(&Configured::Reading(topic))?
-            .iter()
-            .find(|(it, _)| it == name)
-            .map(|(_, value)| value.clone())
+        state.settings.get(&topic.into())?.iter().find(|(it, _)| it == name).map(|(_, value)| value.clone())
+    }
+
+    /// Returns the partners' topics about which we have made choices by name, sorted.
+    pub fn topics_read_by_name(&self) -> Vec<FullName> {
+        let state = self.state.read();
+        // These resources sort last.
+        let names = state.settings.keys().rev().map_while(|resource| match resource {
+            Configured::ReadingByName(name) => Some(name.clone()),
+            _ => None,
+        });
+        let mut names = Vec::from_iter(names);
+        names.reverse();
+        names
     }
 
     /// Returns the value of one reading setting for every topic that has it, in the order of the topics' ids.

@@ -30,7 +30,7 @@ pub struct Partners {
 codec_struct!(Partners { limits, at_upgrade, measured, used, dropped });
 
 /// A partner's budget, as far as it differs from the default.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Limit {
     /// Bytes of its batches that each node stores.
     pub bytes: Option<u64>,

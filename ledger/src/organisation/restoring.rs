@@ -43,7 +43,8 @@ impl Inheritance {
     ///
     /// The lost nodes' registrations and leader assignments are left out. So are all transactional ids: their producers
     /// may have had later epochs since the backup, so they must get new producer ids. The offsets of transactions that
-    /// are known to be committed are kept.
+    /// are known to be committed are kept. The terms of invitations are left out too, since they may have been revoked
+    /// or applied since the backup.
     pub fn of(snapshot: &Bytes) -> Result<Self, DecodeError> {
         let mut state = State::from_bytes(snapshot)?;
         let mut committed = BTreeSet::new();
@@ -56,6 +57,7 @@ impl Inheritance {
         state.leaders = Leaders::default();
         state.gateways.forget_nodes();
         state.arriving.clear();
+        state.terms = Arc::default();
         Arc::make_mut(&mut Arc::make_mut(&mut state.home).decisions).inherit();
         let snapshot = state.to_bytes();
         let part = |offset: usize| {

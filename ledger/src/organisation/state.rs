@@ -5,6 +5,7 @@
 use super::access_keys::KeyList;
 use super::acls::Acls;
 use super::alerts::AlertList;
+use super::clerks::{self, Clerks};
 use super::command::{
     Answer, Choose, Command, CommitOffsets, CommittedOffset, Configure, Configured, DeleteOffsets, OffsetCommit,
     OffsetOutcome, ProducerIds, Refusal, SaveGroup,
@@ -19,6 +20,7 @@ use super::partners::Partners;
 use super::quotas::Quotas;
 use super::shares::Shares;
 use super::sinks::{ReceiptArchives, Sinks};
+use super::terms::WaitingTerms;
 use super::txns::{AddToTxn, ProducerEpoch, TxnCommand, TxnError, TxnOffsets, TxnStep, Txns};
 use super::users::Users;
 use super::{
@@ -55,6 +57,7 @@ const WITH_RECEIPT_ARCHIVES: u8 = 17;
 const WITH_SHARES: u8 = 18;
 const WITH_DECISIONS: u8 = 19;
 const WITH_ALERT_COURSES: u8 = 20;
+const WITH_CLERKS_AND_TERMS: u8 = 21;
 
 /// Limits on an organisation's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +116,9 @@ pub(super) struct State {
     pub(super) groups: BTreeMap<String, Group>,
     pub(super) users: Users,
     pub(super) access_keys: Arc<KeyList>,
+    pub(super) clerks: Clerks,
     pub(super) partners: Arc<Partners>,
+    pub(super) terms: Arc<WaitingTerms>,
     pub(super) sinks: Arc<Sinks>,
     pub(super) own_erasures: Arc<OwnErasures>,
     pub(super) receipt_archives: Arc<ReceiptArchives>,
@@ -143,7 +148,9 @@ impl State {
             groups: BTreeMap::new(),
             users: Users::default(),
             access_keys: Arc::default(),
+            clerks: Clerks::new(),
             partners: Arc::default(),
+            terms: Arc::default(),
             sinks: Arc::default(),
             own_erasures: Arc::default(),
             receipt_archives: Arc::default(),
@@ -162,7 +169,9 @@ impl State {
     }
 
     fn snapshot_version(&self) -> u8 {
-        if self.alerts.has_courses() {
+        if !self.clerks.is_empty() || !self.terms.is_empty() {
+            WITH_CLERKS_AND_TERMS
+        } else if self.alerts.has_courses() {
             WITH_ALERT_COURSES
         } else if !self.home.decisions.is_empty() {
             WITH_DECISIONS
@@ -210,6 +219,7 @@ impl State {
     }
 
     pub(super) fn apply(&mut self, command: Command) -> Answer {
+        let decided = self.terms_decided_by(&command);
         let answer = match command {
             Command::Appoint(node) => Ok(self.gateways.appoint(node)),
             Command::AsCoordinator(asked) => {
@@ -248,6 +258,8 @@ impl State {
             Command::Txn(command) => Ok(self.txn(command).map_or_else(Answer::TxnRefused, Answer::Txn)),
             Command::Configure(configure) => self.configure(configure),
             Command::Choose(choose) => self.choose(choose),
+            Command::Clerk((user, partners)) => clerks::set(&mut self.clerks, user, partners),
+            Command::Terms(command) => self.change_terms(command),
             Command::Events(command) => Ok(Answer::Events(self.events.apply(command))),
             Command::Alerts(command) => Ok(Answer::Alerts(self.alerts.apply(command))),
             Command::AlterUsers(changes) => {
@@ -283,7 +295,9 @@ impl State {
                 Ok(Answer::AccessKeys(Arc::make_mut(&mut self.access_keys).apply(change, &self.users)))
             }
         };
-        answer.unwrap_or_else(Answer::Refused)
+        let answer = answer.unwrap_or_else(Answer::Refused);
+        self.supersede_terms(decided, &answer);
+        answer
     }
 
     /// Replaces the state with a snapshot's. The limits are this node's configuration, and stay.
@@ -397,8 +411,7 @@ impl State {
         Ok(Answer::Configured(had_settings))
     }
 
-    fn choose(&mut self, Choose { topic, name, expected, value }: Choose) -> Result<Answer, Refusal> {
-        let resource = Configured::Reading(topic);
+    fn choose(&mut self, Choose { resource, name, expected, value }: Choose) -> Result<Answer, Refusal> {
         let mut settings = self.settings.get(&resource).cloned().unwrap_or_default();
         let current = settings.extract_if(.., |(other, _)| *other == name).last().map(|(_, value)| value);
         if current != expected {
@@ -545,12 +558,16 @@ impl Codec for State {
         if version >= WITH_ALERT_COURSES {
             self.alerts.encode_courses(out);
         }
+        if version >= WITH_CLERKS_AND_TERMS {
+            self.clerks.encode(out);
+            self.terms.encode(out);
+        }
     }
 
     /// Snapshots do not include the limits. The node that installs one keeps its own.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (magic, version) = <([u8; 7], u8)>::decode(input)?;
-        if magic != MAGIC || !(1..=WITH_ALERT_COURSES).contains(&version) {
+        if magic != MAGIC || !(1..=WITH_CLERKS_AND_TERMS).contains(&version) {
             return Err(DecodeError::Invalid("not a snapshot of an organisation ledger, or an unsupported version"));
         }
         let mut state = State::new(u16::decode(input)?, Limits::default());
@@ -626,6 +643,9 @@ impl Codec for State {
         }
         if version >= WITH_ALERT_COURSES {
             state.alerts.decode_courses(input)?;
+        }
+        if version >= WITH_CLERKS_AND_TERMS {
+            (state.clerks, state.terms) = Codec::decode(input)?;
         }
         Ok(state)
     }

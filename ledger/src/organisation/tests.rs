@@ -247,7 +247,7 @@ fn a_choice_changes_alone_and_only_from_the_expected_value() {
     let choose = |name: &str, expected: Option<&str>, value: Option<&str>| {
         let expected = expected.map(str::to_owned);
         let value = value.map(str::to_owned);
-        ask(&organisation, Command::Choose(Choose { topic, name: name.into(), expected, value }))
+        ask(&organisation, Command::Choose(Choose { resource: topic.into(), name: name.into(), expected, value }))
     };
     assert_eq!(choose("a", None, Some("1")), Answer::Configured(false));
     assert_eq!(choose("b", None, Some("2")), Answer::Configured(true));

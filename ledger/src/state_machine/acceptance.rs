@@ -70,6 +70,17 @@ impl SystemState {
         })
     }
 
+    /// Whether an organisation may ask an owner for a topic that is not offered. That is meant for the owner's inviter,
+    /// which no ledger records. But an owner accepts its inviter, and members do not invite the core.
+    pub fn may_ask_unoffered(&self, asker: &OrgId, owner: &OrgId) -> bool {
+        let roster = self.roster();
+        self.rules().can_ask_for_unoffered()
+            && asker != owner
+            && roster.part(owner).is_some()
+            && self.response(owner, asker).is_some_and(Response::accepts)
+            && (roster.is_core(asker) || !roster.is_core(owner))
+    }
+
     /// Whether a response may exist that this state cannot see. That is so in a hidden member's state, for a response
     /// between two other organisations: an entry that does not concern the member may have implied it. Assuming
     /// acceptance is safe there, because the partitions' configurations list only partners that accept.

@@ -9,7 +9,8 @@ use super::topic::Topic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use waybill_types::access::{
-    AccessRequest, AlterAccess, AskAccess, DeclineAccess, Grant, OfferTopics, PartnerOperation, TopicPattern,
+    AccessRequest, AlterAccess, AskAccess, DeclineAccess, Grant, OfferTopics, PartnerOperation, TopicContent,
+    TopicPattern,
 };
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::digest::Hasher;
@@ -32,6 +33,11 @@ pub const CHANGED_SETTINGS_BYTES_MAX: usize = 4 << 20;
 pub const OFFERS_MAX: usize = 1_000;
 /// How many offers with an addressee one organisation can make.
 const ADDRESSED_OFFERS_MAX: usize = 10_000;
+/// How many unoffered topics one organisation can be asking for, of one owner and in all.
+const UNOFFERED_PER_OWNER_MAX: usize = 100;
+const UNOFFERED_MAX: usize = 20_000;
+/// The longest label of an unoffered topic, in bytes.
+pub const LABEL_BYTES_MAX: usize = 200;
 /// The longest description, purpose or reason, in bytes.
 pub const EXPLANATION_BYTES_MAX: usize = 4096;
 
@@ -61,8 +67,22 @@ pub struct Request {
     pub asked_ms: u64,
     /// Why the owner has declined, if it has.
     pub declined: Option<String>,
+    /// See [`AskAccess::unoffered`].
+    pub unoffered: Option<TopicContent>,
 }
-codec_struct!(Request { purpose, asked_ms, declined });
+
+impl Codec for Request {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.purpose.encode(out);
+        self.asked_ms.encode(out);
+        TopicContent::encode_before(self.unoffered, &self.declined, out);
+    }
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let (purpose, asked_ms) = Codec::decode(input)?;
+        let (unoffered, declined) = TopicContent::decode_before(input)?;
+        Ok(Request { purpose, asked_ms, declined, unoffered })
+    }
+}
 
 /// A partner that a topic was created with, and whose access has since been withdrawn.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -388,9 +408,9 @@ impl Access {
         self.digest.take();
     }
 
-    /// Only offered topics can be requested. With `needs_addressed`, the offer must name the partner.
+    /// Checks a request for offered topics, or a withdrawal. With `needs_addressed`, the offer must name the partner.
     pub fn check_ask(&self, partner: &OrgId, ask: &AskAccess, needs_addressed: bool) -> Result<(), Rejection> {
-        let count = self.requests.keys().filter(|(asking, _)| asking == partner).count();
+        let count = self.requests().filter(|(asking, _, made)| *asking == partner && made.unoffered.is_none()).count();
         let key = (partner.clone(), ask.request.clone());
         let is_offered = self.offers().any(|offer| {
             *offer.owner == ask.request.owner
@@ -412,10 +432,39 @@ impl Access {
         }
     }
 
+    /// Checks a request for a topic that is not offered. It must be for reading one topic, so that whoever approves it
+    /// sees all that it gives.
+    pub fn check_unoffered(&self, partner: &OrgId, ask: &AskAccess, now_ms: u64) -> Result<(), Rejection> {
+        let AccessRequest { owner, topics, operation } = &ask.request;
+        let others = self.requests().filter(|(asking, request, made)| {
+            *asking == partner && made.unoffered.is_some() && **request != ask.request
+        });
+        let owners = Vec::from_iter(others.map(|(_, request, _)| &request.owner));
+        let is_valid = matches!(topics, TopicPattern::Literal(name) if can_be_asked_for(owner, name))
+            && *operation == PartnerOperation::Read
+            && ask.purpose.as_ref().is_some_and(|label| (1..=LABEL_BYTES_MAX).contains(&label.len()))
+            && owners.len() < UNOFFERED_MAX
+            && owners.iter().filter(|other| **other == owner).count() < UNOFFERED_PER_OWNER_MAX;
+        if !is_valid {
+            return Err(Rejection::Invalid);
+        }
+        // Only a new grant closes a request, so one that an earlier grant satisfies would stay open for ever.
+        let satisfies = |(grant, _): (&Grant, Height)| {
+            grant.allow
+                && grant.partner.as_ref() == Some(partner)
+                && grant.operation == PartnerOperation::Read
+                && grant.until_ms.is_none_or(|until_ms| now_ms < until_ms)
+        };
+        if self.grants_about(owner, topics.text()).any(satisfies) { Err(Rejection::AlreadyRecorded) } else { Ok(()) }
+    }
+
     pub fn ask(&mut self, partner: &OrgId, ask: &AskAccess, asked_ms: u64) {
         let key = (partner.clone(), ask.request.clone());
         match &ask.purpose {
-            Some(purpose) => self.requests.insert(key, Request { purpose: purpose.clone(), asked_ms, declined: None }),
+            Some(purpose) => {
+                let request = Request { purpose: purpose.clone(), asked_ms, declined: None, unoffered: ask.unoffered };
+                self.requests.insert(key, request)
+            }
             None => self.requests.remove(&key),
         };
         self.digest.take();
@@ -495,6 +544,12 @@ pub(crate) fn patterns_matching(name: &str) -> impl Iterator<Item = TopicPattern
     let prefixes = (0..=name.len()).filter_map(|length| name.get(..length));
     let literals = literals.map(|text| TopicPattern::Literal(text.to_owned()));
     literals.chain(prefixes.map(|prefix| TopicPattern::Prefixed(prefix.to_owned())))
+}
+
+/// Whether a partner may ask for a topic of this name without an offer. Internal topics begin with two underscores, and
+/// the owner's operators would take a name that begins with the owner's own for the full name of another topic.
+pub fn can_be_asked_for(owner: &OrgId, name: &str) -> bool {
+    super::check_topic_name(name).is_ok() && !name.starts_with("__") && !name.starts_with(&format!("{owner}."))
 }
 
 fn is_all(grant: &Grant) -> bool {

@@ -245,11 +245,16 @@ impl SystemState {
         home.queue().iter().filter(move |queued| queued.numbered.number > forwarded && queued.refused.is_none())
     }
 
+    /// Returns the state as it will be once the system ledger has taken our queued changes.
+    pub fn after_queued(&self) -> &SystemState {
+        self.local.as_ref().map_or(self, |local| &*local.later)
+    }
+
     /// Checks a change that our organisation is about to make at home, or to queue behind the others.
     pub fn check_at_home(&self, org: &OrgId, now_ms: u64, change: &SystemChange) -> Result<(), Rejection> {
-        let later = self.local.as_ref().filter(|_| change.is_numbered()).map(|local| &*local.later);
+        let state = if change.is_numbered() { self.after_queued() } else { self };
         let call = Call { origin: NodeId(0), height: 0, time_ms: now_ms, next_offset: 0 };
-        later.unwrap_or(self).check_change(org, &call, change)
+        state.check_change(org, &call, change)
     }
 
     /// Returns a topic that is not on the system ledger yet, with the partners that its owner's grants would give it

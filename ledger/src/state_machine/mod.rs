@@ -61,7 +61,7 @@ mod uploads;
 
 pub use acceptance::TOPIC_RESPONSES_MAX;
 pub(crate) use access::patterns_matching;
-pub use access::{EXPLANATION_BYTES_MAX, Offer, Request};
+pub use access::{EXPLANATION_BYTES_MAX, LABEL_BYTES_MAX, Offer, Request, can_be_asked_for};
 pub use admissions::Submitters;
 pub use cards::CARDS_PER_ORGANISATION_MAX;
 pub(crate) use custom::Custom;

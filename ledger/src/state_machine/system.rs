@@ -472,6 +472,12 @@ impl SystemState {
             }
             SystemChange::AlterSettings(change) => self.check_settings(org, change, call.time_ms),
             SystemChange::OfferTopics(offer) => self.access.check_offer(org, None, offer),
+            SystemChange::AskAccess(ask) if ask.unoffered.is_some() => {
+                if !self.may_ask_unoffered(org, &ask.request.owner) {
+                    return Err(Rejection::NotAuthorised);
+                }
+                self.access.check_unoffered(org, ask, call.time_ms)
+            }
             SystemChange::AskAccess(ask) => self.access.check_ask(org, ask, self.is_hidden(org)),
             SystemChange::DeclineAccess(decline) => self.access.check_decline(org, decline),
             SystemChange::InstallContract(install) => self.modules.check(org, install),

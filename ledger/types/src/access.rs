@@ -3,6 +3,7 @@
 //! Kafka's tools show and edit the grants as ACLs with the principal `Org:NAME`. The grants are stored on the system
 //! ledger, so anyone can later determine which ones applied at a given time.
 
+use crate::codec::{Codec, DecodeError, Reader};
 use crate::ids::{OrgId, TopicId};
 use crate::{codec_enum, codec_struct};
 use alloc::{string::String, vec::Vec};
@@ -167,8 +168,61 @@ pub struct AskAccess {
     pub request: AccessRequest,
     /// The purpose, shown to the owner's operators. `None` withdraws the request.
     pub purpose: Option<String>,
+    /// Set if the request is for a topic that the owner has not offered, and may have yet to create. The purpose is
+    /// then a short label for that topic. Needs rules 0.5.
+    pub unoffered: Option<TopicContent>,
 }
-codec_struct!(AskAccess { request, purpose });
+
+impl Codec for AskAccess {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.request.encode(out);
+        TopicContent::encode_before(self.unoffered, &self.purpose, out);
+    }
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let request = Codec::decode(input)?;
+        let (unoffered, purpose) = TopicContent::decode_before(input)?;
+        Ok(AskAccess { request, purpose, unoffered })
+    }
+}
+
+/// What a topic carries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::FromRepr, derive_more::Display)]
+#[repr(u8)]
+pub enum TopicContent {
+    /// Kafka's records.
+    #[display("records")]
+    Records = 2,
+    /// Files.
+    #[display("files")]
+    Files = 3,
+}
+codec_enum!(TopicContent as u8);
+
+impl TopicContent {
+    /// Returns `Files` or `Records`.
+    pub fn files_if(has_files: bool) -> Self {
+        if has_files { TopicContent::Files } else { TopicContent::Records }
+    }
+
+    /// Encodes an optional text, and in front of it the content if there is one. The text's own first byte is 0 or 1,
+    /// so releases before 0.5 read the same bytes without a content, and fail to decode those with one.
+    pub fn encode_before(content: Option<Self>, text: &Option<String>, out: &mut Vec<u8>) {
+        out.extend(content.map(|content| content as u8));
+        text.encode(out);
+    }
+
+    /// Decodes what [`Self::encode_before`] has written.
+    pub fn decode_before(input: &mut Reader) -> Result<(Option<Self>, Option<String>), DecodeError> {
+        Ok(match u8::decode(input)? {
+            0 => (None, None),
+            1 => (None, Some(String::decode(input)?)),
+            tag => {
+                let content = Self::from_repr(tag).ok_or(DecodeError::Invalid("not a kind of content"))?;
+                (Some(content), Codec::decode(input)?)
+            }
+        })
+    }
+}
 
 /// The owner declines a request. To approve one, it adds a grant that allows the requested access.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -187,7 +241,7 @@ codec_struct!(DeclineAccess { partner, topics, operation, reason });
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Codec;
+    use crate::Rules;
     use crate::entry::{LedgerEntry, SystemChange};
     use alloc::{string::ToString, vec};
 
@@ -205,6 +259,24 @@ mod tests {
         );
         assert!(TopicPattern::from("lab*").covers(&prefixed) && !prefixed.covers(&TopicPattern::from("lab*")));
         assert!(!TopicPattern::Prefixed("*".into()).matches("lab"), "as in Kafka, a prefix is what it says");
+    }
+
+    #[test]
+    fn a_request_keeps_its_encoding_unless_it_is_for_an_unoffered_topic_which_needs_rules_0_5() {
+        let owner = OrgId::new("acme").unwrap();
+        let request = AccessRequest { owner, topics: "a".into(), operation: PartnerOperation::Read };
+        let golden: [(_, _, &[u8], _); 3] = [
+            (None, None, b"\0", Rules::SECOND),
+            (Some("b"), None, b"\x01\0\0\0\x01b", Rules::SECOND),
+            (Some("b"), Some(TopicContent::Files), b"\x03\x01\0\0\0\x01b", Rules::FIFTH),
+        ];
+        for (purpose, unoffered, end, rules) in golden {
+            let ask = AskAccess { request: request.clone(), purpose: purpose.map(String::from), unoffered };
+            let entry = LedgerEntry::System(SystemChange::AskAccess(ask));
+            assert_eq!(entry.to_bytes(), [b"\x07\x09\0\0\0\x04acme\x01\0\0\0\x01a\x01", end].concat());
+            assert_eq!(Rules::of(&entry), rules);
+            assert_eq!(LedgerEntry::from_bytes(&entry.to_bytes()), Ok(entry));
+        }
     }
 
     #[test]

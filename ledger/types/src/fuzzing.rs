@@ -507,6 +507,12 @@ pub fn sample_entries() -> Vec<LedgerEntry> {
                 operation: PartnerOperation::Write,
             },
             purpose: None,
+            unoffered: None,
+        })),
+        LedgerEntry::System(SystemChange::AskAccess(AskAccess {
+            request: AccessRequest { owner: org("acme"), topics: "invoices".into(), operation: PartnerOperation::Read },
+            purpose: Some(String::from("Invoices")),
+            unoffered: Some(crate::access::TopicContent::Files),
         })),
         LedgerEntry::System(SystemChange::PublishSealingKey(SealingKey { x25519: [9; 32] })),
         LedgerEntry::System(SystemChange::DeclineAccess(DeclineAccess {

@@ -15,6 +15,7 @@ impl Rules {
             LedgerEntry::System(change) if matches!(change.unnumbered(), SystemChange::Respond(_)) => {
                 return Rules::FOURTH;
             }
+            LedgerEntry::System(change) if asks_for_unoffered(change.unnumbered()) => return Rules::FIFTH,
             LedgerEntry::System(SystemChange::CreateTopic(topic)) => topic.says_rules(),
             LedgerEntry::System(SystemChange::AddPartitions(add)) => add.topic.says_rules(),
             LedgerEntry::System(
@@ -80,4 +81,8 @@ impl Rules {
     pub fn allow(self, entry: &LedgerEntry) -> bool {
         Rules::of(entry) <= self && !matches!(entry, LedgerEntry::TakeOver(_))
     }
+}
+
+fn asks_for_unoffered(change: &SystemChange) -> bool {
+    matches!(change, SystemChange::AskAccess(ask) if ask.unoffered.is_some())
 }

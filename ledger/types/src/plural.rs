@@ -22,9 +22,25 @@ pub fn grouped(value: u64) -> String {
     digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect::<Vec<_>>().join(",")
 }
 
+/// Joins names as a sentence would: `acme, globex and initech`. A long list ends with the number of names left out.
+pub fn enumerated(names: impl IntoIterator<Item = impl core::fmt::Display>) -> String {
+    const NAMED_MAX: usize = 10;
+    let mut names = names.into_iter();
+    let mut named = alloc::vec::Vec::from_iter(names.by_ref().take(NAMED_MAX).map(|name| format!("{name}")));
+    let more = names.count();
+    let last = if more > 0 { format!("{} more", grouped(more as u64)) } else { named.pop().unwrap_or_default() };
+    if named.is_empty() { last } else { format!("{} and {last}", named.join(", ")) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_are_joined_as_in_a_sentence() {
+        assert_eq!([0, 1, 2, 3].map(|count| enumerated(0..count)), ["", "0", "0 and 1", "0, 1 and 2"]);
+        assert!(enumerated(0..2000).ends_with("8, 9 and 1,990 more"));
+    }
 
     #[test]
     fn only_one_is_singular() {

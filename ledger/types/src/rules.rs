@@ -29,7 +29,8 @@
 //!   reports when that evidence is not sequenced in time; a reader's choices change one at a time; a node gives its
 //!   organisation's other nodes the blocks of deleted topics; organisations keep their own decisions, and repeat the
 //!   topics that a takeover has left out; a former reader shows its branch to a successor; alerts are marked as over;
-//!   senders and receivers sign for single records.
+//!   senders and receivers sign for single records; a request can name a topic that is not offered; an organisation's
+//!   ledger keeps clerks, the terms of invitations, and choices about topics that have yet to come.
 //!
 //! # How a ledger switches to newer rules
 //! The ledger's replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of
@@ -396,6 +397,22 @@ impl Rules {
 
     /// Senders and receivers sign [roots over the records](crate::entry::RecordRoots) of each batch.
     pub fn know_record_roots(self) -> bool {
+        self >= Rules::FIFTH
+    }
+
+    /// An organisation can ask to read a topic that its owner has not offered.
+    pub fn can_ask_for_unoffered(self) -> bool {
+        self >= Rules::FIFTH
+    }
+
+    /// An organisation's ledger keeps what an invited partner gets when it joins, and choices about a partner's topic
+    /// that has yet to come.
+    pub fn know_terms(self) -> bool {
+        self >= Rules::FIFTH
+    }
+
+    /// Every node of an organisation restricts its clerks. An earlier release would treat them as ordinary users.
+    pub fn know_clerks(self) -> bool {
         self >= Rules::FIFTH
     }
 

@@ -19,7 +19,7 @@ pub use month::Month;
 
 use crate::receipt::{ExportError, Selection, export_bundle};
 use lines::{Access, Line, Lines};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use summary::Summary;
 use waybill_ledger::evidence::SourceError;
 use waybill_ledger::global::GlobalLedger;
@@ -27,7 +27,7 @@ use waybill_ledger::manifest::Manifest;
 use waybill_ledger::partition::Reader;
 use waybill_ledger::state_machine::Topic;
 use waybill_types::plural::count;
-use waybill_types::{LedgerId, Offset, OrgId};
+use waybill_types::{LedgerId, Offset, OrgId, TopicId};
 
 /// The name of the file with the totals and what is missing. It is written last.
 pub const SUMMARY_FILE: &str = "statement.txt";
@@ -35,7 +35,8 @@ pub const SUMMARY_FILE: &str = "statement.txt";
 pub const GENESIS_FILE: &str = "genesis.json";
 /// The words with which the summary begins a note on files whose names are missing.
 pub const NO_NAME: &str = "no name for";
-const TABLE_FILE: &str = "statement.csv";
+/// The name of the table. Its first piece is the header, and each further piece consists of whole rows.
+pub const TABLE_FILE: &str = "statement.csv";
 /// The maximum number of batches in one receipt, which is held in memory until it is complete.
 const BATCHES_PER_RECEIPT: usize = 10_000;
 /// How much of a topic's name goes into a file's name, which file systems limit to 255 bytes.
@@ -52,6 +53,17 @@ pub struct Query {
     pub month: Month,
     /// The current time, in milliseconds since 1970.
     pub now_ms: u64,
+    /// Set if the statement is for a user who may not see every topic.
+    pub restriction: Option<Restriction>,
+}
+
+/// Limits a statement to what one user may see. Its summary says so.
+#[derive(Clone, Debug)]
+pub struct Restriction {
+    /// The user's name.
+    pub user: String,
+    /// The only topics that the statement covers.
+    pub topics: BTreeSet<TopicId>,
 }
 
 /// Which way a batch went, as our organisation sees it.
@@ -102,7 +114,7 @@ pub fn write(
     let system = global.system();
     let ids = system.topics().map(|topic| topic.id).chain(system.deleted_since(None));
     let mut topics = Vec::new();
-    for id in ids {
+    for id in ids.filter(|id| query.restriction.as_ref().is_none_or(|only| only.topics.contains(id))) {
         global.check_readable(id)?;
         topics.extend(global.topic_by_id(id));
     }

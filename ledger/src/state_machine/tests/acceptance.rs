@@ -8,7 +8,7 @@ use crate::roster::tests::{part, signed};
 use crate::state_machine::SystemState;
 use crate::state_machine::home::{Home, HomeCommand, HomeStep};
 use waybill_types::acceptance::{Respond, Response};
-use waybill_types::access::{AccessRequest, AlterAccess, AskAccess, OfferTopics, PartnerOperation::Read};
+use waybill_types::access::{AccessRequest, AlterAccess, AskAccess, OfferTopics, PartnerOperation::Read, TopicContent};
 use waybill_types::entry::{CreateTopic, SystemChange};
 use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::network::Role;
@@ -75,7 +75,11 @@ fn a_members_grant_waits_until_its_receiver_accepts_grants_by_name_or_asks() {
     let offer = OfferTopics { topics: literal("other"), description: Some("prices".into()) };
     record(&mut state, 2, SystemChange::OfferTopics(offer));
     let request = AccessRequest { owner: org("org-2"), topics: literal("other"), operation: Read };
-    record(&mut state, 4, SystemChange::AskAccess(AskAccess { request, purpose: Some("to buy".into()) }));
+    record(
+        &mut state,
+        4,
+        SystemChange::AskAccess(AskAccess { request, purpose: Some("to buy".into()), unoffered: None }),
+    );
     assert_eq!(readers(&state), ["org-1", "org-3", "org-4"]);
 }
 
@@ -142,4 +146,43 @@ fn the_block_that_switches_the_rules_is_replayed_under_the_earlier_ones() {
     SystemState::replay(&mut replayed, &block);
     record(&mut executed, 3, grant("org-4"));
     assert_eq!(replayed.unwrap().root(), executed.root());
+}
+
+fn ask_unoffered(owner: &str, topics: &str, label: &str) -> SystemChange {
+    let request = AccessRequest { owner: org(owner), topics: topics.into(), operation: Read };
+    SystemChange::AskAccess(AskAccess { request, purpose: Some(label.into()), unoffered: Some(TopicContent::Files) })
+}
+
+#[test]
+fn only_an_accepted_organisation_asks_for_one_unoffered_topic_and_gets_nothing_by_asking() {
+    let mut state = network(Rules::NEWEST);
+    let outcome = |state: &SystemState, node, change| {
+        state.clone().execute(&call(NodeId(node), 0), &LedgerEntry::System(change)).0
+    };
+    let invalid = Outcome::Rejected(Rejection::Invalid);
+    for topics in ["*", "inv*", "__waybill_events", "a b", "org-3.payroll"] {
+        assert_eq!(outcome(&state, 1, ask_unoffered("org-3", topics, "Invoices")), invalid, "{topics}");
+    }
+    for label in [String::new(), "x".repeat(201)] {
+        assert_eq!(outcome(&state, 1, ask_unoffered("org-3", "invoices", &label)), invalid);
+    }
+    let refused = Outcome::Rejected(Rejection::NotAuthorised);
+    assert_eq!(outcome(&state, 2, ask_unoffered("org-3", "invoices", "Invoices")), refused, "it is not accepted");
+    assert_eq!(
+        outcome(&state, 3, ask_unoffered("org-1", "invoices", "Invoices")),
+        refused,
+        "members do not ask the core"
+    );
+    assert_eq!(outcome(&network(Rules::FOURTH), 1, ask_unoffered("org-3", "invoices", "Invoices")), refused);
+
+    record(&mut state, 1, ask_unoffered("org-3", "invoices", "Invoices"));
+    let asked = Vec::from_iter(state.access_requests().map(|(.., made)| (made.purpose.clone(), made.unoffered)));
+    assert_eq!(asked, [("Invoices".to_owned(), Some(TopicContent::Files))]);
+    assert!(state.grants_of(&org("org-3")).is_empty());
+
+    let added = vec![allow(literal("invoices"), "org-1", Read)];
+    record(&mut state, 3, SystemChange::AlterAccess(AlterAccess { removed: Vec::new(), added }));
+    assert_eq!(state.access_requests().count(), 0);
+    let again = outcome(&state, 1, ask_unoffered("org-3", "invoices", "Invoices"));
+    assert_eq!(again, Outcome::Rejected(Rejection::AlreadyRecorded));
 }

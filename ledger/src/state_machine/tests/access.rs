@@ -200,7 +200,7 @@ fn partners_ask_for_what_is_offered_and_owners_answer() {
     assert_eq!(apply(&mut state, 1, offer(Some("blood counts"))).0, Outcome::Recorded);
     assert_eq!(state.offers().map(|offer| offer.owner.as_str()).collect::<Vec<_>>(), ["org-1"]);
     let request = AccessRequest { owner: org("org-1"), topics: literal("lab-results"), operation: Read };
-    let ask = SystemChange::AskAccess(AskAccess { request, purpose: Some("research".into()) });
+    let ask = SystemChange::AskAccess(AskAccess { request, purpose: Some("research".into()), unoffered: None });
     assert_eq!(apply(&mut state, 1, ask.clone()).0, Outcome::Rejected(Rejection::Invalid), "of oneself");
     for node in [0, 4] {
         assert_eq!(apply(&mut state, node, ask.clone()).0, Outcome::Recorded);
