@@ -47,6 +47,8 @@ pub struct FileReceipt {
     pub exported: Exported,
     /// The file's manifest.
     pub entry: Arc<BatchEntry>,
+    /// The file's name.
+    pub name: String,
     /// The evidence that may still be missing from the receipt.
     pub missing: MissingEvidence,
 }
@@ -60,7 +62,7 @@ pub async fn export_file(
     which: WhichFile<'_>,
     receiver: Option<OrgId>,
 ) -> Result<FileReceipt, FileError> {
-    let (entry, unread_later) = Box::pin(find_file(broker, session, topic, which)).await?;
+    let (entry, name, unread_later) = Box::pin(find_file(broker, session, topic, which)).await?;
     // Wait only for evidence here, since `prove_file` waits for the file's own countersignature.
     let mut missing =
         MissingEvidence::await_topic(&broker.ledgers.consensus, entry.ledger.topic, Awaited::Evidence).await;
@@ -70,7 +72,7 @@ pub async fn export_file(
     let begun = session.begin(Change::export("file", "receipt", topic).with("offset", entry.base_offset));
     let proved = Box::pin(prove_file(broker, &entry, topic, receiver)).await;
     begun.end_with(proved.as_ref().err().map(ToString::to_string));
-    proved.map(|(receipt, exported)| FileReceipt { receipt, exported, entry, missing })
+    proved.map(|(receipt, exported)| FileReceipt { receipt, exported, entry, name, missing })
 }
 
 /// Words the warning that a file may have been replaced by one whose name cannot be read now.
@@ -82,13 +84,13 @@ pub fn may_be_outdated(unread_later: usize) -> String {
 }
 
 /// Finds a file's manifest. A topic that is in use knows its newest files and can pull their manifests, so it is tried
-/// first. Otherwise only our own copies are searched. Also returns how many unread files could be newer versions.
+/// first. Otherwise only our own copies are searched. Also returns the file's name, and how many unread files could be newer versions.
 async fn find_file(
     broker: &Broker,
     session: &Session,
     topic: &str,
     which: WhichFile<'_>,
-) -> Result<(Arc<BatchEntry>, usize), FileError> {
+) -> Result<(Arc<BatchEntry>, String, usize), FileError> {
     let (name, version) = match which {
         WhichFile::Latest(name) => (Some(name), None),
         WhichFile::Version(name, offset) => (name, Some(offset)),
@@ -101,7 +103,7 @@ async fn find_file(
             (name, None) => Box::pin(files.latest(&files.name_as_stored(name.unwrap_or_default()).await?)).await,
         }?;
         let unread_later = if version.is_none() { files.count_unread(Some(&file.entry))? } else { 0 };
-        Ok((file.entry, unread_later))
+        Ok((file.entry, file.manifest.name.clone(), unread_later))
     };
     session.check_unambiguous(topic)?;
     let meant = session.look_up(topic).ok();
@@ -134,7 +136,9 @@ async fn find_file(
     }
     let ledger = LedgerId::new(found.topic.id, 0);
     let own = disclose::own_file(&broker.exchange, ledger, name, version, is_senders, TIMEOUT).await;
-    own.map_err(|refusal| unread_in(broker, ledger, refusal))?.map(|(entry, _)| (entry, 0)).ok_or(failure)
+    own.map_err(|refusal| unread_in(broker, ledger, refusal))?
+        .map(|(entry, manifest)| (entry, manifest.name, 0))
+        .ok_or(failure)
 }
 
 async fn prove_file(

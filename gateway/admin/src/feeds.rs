@@ -1,8 +1,8 @@
 //! This module reports what we expect of topics, and whether their consumers get a header that names the sender.
 
 use serde::{Deserialize, Serialize};
-use waybill_ledger::state_machine::Topic;
-use waybill_node::feeds::{self, Expectation};
+use waybill_ledger::full_name::FullName;
+use waybill_node::feeds::{self, Expectation, FeedTopic};
 use waybill_node::ledgers::Ledgers;
 use waybill_types::calendar::utc;
 
@@ -19,6 +19,9 @@ pub struct Feed {
     pub last_batch: Option<String>,
     /// The deadline that the topic has missed, if no batch has arrived since.
     pub overdue_since: Option<String>,
+    /// Whether the partner has yet to create the topic, or to share it with us.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_absent: bool,
     /// Why `last_batch` and `overdue_since` are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -26,23 +29,24 @@ pub struct Feed {
 
 impl Feed {
     /// Returns the topics that have an expectation or the sender's header, sorted by name. This may read the disk.
-    pub(crate) fn all(ledgers: &Ledgers) -> Vec<Self> {
-        let system = ledgers.system();
-        let topics = feeds::all(ledgers).into_iter().filter_map(|id| system.topic(id));
-        let mut all: Vec<_> = topics.map(|topic| Feed::of(ledgers, topic)).collect();
+    pub fn all(ledgers: &Ledgers) -> Vec<Self> {
+        let mut all: Vec<_> = FeedTopic::all(ledgers).iter().map(|feed| Feed::of(ledgers, feed)).collect();
         all.sort_by(|left, right| left.topic.cmp(&right.topic));
         all
     }
 
-    pub(crate) fn of(ledgers: &Ledgers, topic: &Topic) -> Self {
-        let expecting = feeds::expecting(ledgers, topic.id);
-        let (last_ms, error) = match feeds::last_batch_ms(&ledgers.consensus, topic) {
+    /// Describes one topic, whether or not anything is expected of it. This may read the disk.
+    pub fn of(ledgers: &Ledgers, feed: &FeedTopic) -> Self {
+        let expecting = feed.expecting(ledgers);
+        let last_ms = feed.topic.as_ref().map_or(Ok(None), |topic| feeds::last_batch_ms(&ledgers.consensus, topic));
+        let (last_ms, error) = match last_ms {
             Ok(last_ms) => (last_ms, None),
             Err(error) => (None, Some(format!("the ledger cannot be read: {error}"))),
         };
         Feed {
-            topic: lasting_name(ledgers, topic),
-            sender_header: feeds::has_sender_header(ledgers, topic.id),
+            topic: lasting_name(ledgers, &feed.name),
+            is_absent: feed.topic.is_none(),
+            sender_header: feed.has_sender_header(ledgers),
             last_batch: last_ms.map(utc),
             overdue_since: expecting
                 .as_ref()
@@ -56,7 +60,11 @@ impl Feed {
 
     /// Returns when the newest batch was sequenced, or why there is no such time.
     pub fn last_batch_in_words(&self) -> &str {
-        self.last_batch.as_deref().or(self.error.as_deref()).unwrap_or("none")
+        self.last_batch.as_deref().or(self.error.as_deref()).unwrap_or(if self.is_absent {
+            "none: not shared yet"
+        } else {
+            "none"
+        })
     }
 
     /// Describes the expectation and whether it is met. The text is empty if nothing is expected.
@@ -71,6 +79,6 @@ impl Feed {
 
 /// Returns a name for the topic that does not depend on our bindings: the plain name of our own topic, or the full name
 /// of a partner's.
-pub(crate) fn lasting_name(ledgers: &Ledgers, topic: &Topic) -> String {
-    if topic.owner == ledgers.org { topic.name.clone() } else { topic.full_name().to_string() }
+pub(crate) fn lasting_name(ledgers: &Ledgers, topic: &FullName) -> String {
+    if topic.owner == ledgers.org { topic.name.clone() } else { topic.to_string() }
 }

@@ -31,6 +31,7 @@
 //! | [`partners`] | the partners that we accept, and how much of this node each one uses |
 //! | [`profile`] | the report on a single partner |
 //! | [`feeds`] | what we expect of topics |
+//! | [`terms`] | what invited partners get when they join, in words |
 //! | [`topics`], [`groups`] | the descriptions of topics and groups that the operations and the web page show |
 //! | [`content`] | the receipt of a file, for the operations and the web page |
 //! | [`missing_evidence`] | the warning that evidence may still be missing |
@@ -57,6 +58,7 @@ pub mod remote;
 pub mod reply;
 pub mod status;
 pub mod telemetry;
+pub mod terms;
 mod token;
 pub mod topics;
 pub mod typed;

@@ -5,11 +5,15 @@
 use crate::feeds::Feed;
 use crate::partners::{Partner, verb};
 use crate::status;
+use crate::terms::describe_term;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use waybill_broker::broker::Broker;
 use waybill_ledger::state_machine::{SystemState, Topic, Visibility, described_by};
+use waybill_node::feeds::FeedTopic;
 use waybill_node::health::some_of;
+use waybill_node::joining::terms;
 use waybill_node::registry::forwarding;
 use waybill_observe::alerts::{Alert, AlertView, Subject};
 use waybill_observe::lag::Reader;
@@ -150,21 +154,34 @@ impl Profile {
             waits_for_us,
             waits_for_it,
             alerts: relation.alerts(sees_alert),
-            statement_months: relation.months(),
+            statement_months: relation.months().into_iter().take(MONTHS_MAX).collect(),
             sees: relation.sees(),
             partner,
         })
     }
 }
 
+/// Returns all months, newest first, for which the statement about a partner may have something in the visible topics.
+pub fn statement_months(broker: &Broker, partner: &OrgId, is_visible: &dyn Fn(TopicId) -> bool) -> Vec<String> {
+    let ledgers = &broker.ledgers;
+    Relation {
+        broker,
+        system: &ledgers.system(),
+        us: &ledgers.org,
+        them: partner,
+        now_ms: ledgers.now_ms(),
+        is_visible,
+    }
+    .months()
+}
+
 impl Relation<'_> {
-    fn topics(&self) -> impl Iterator<Item = &Topic> {
-        let topics = self.system.topics().map(AsRef::as_ref);
-        topics.filter(|topic| described_by(&topic.name).is_none() && (self.is_visible)(topic.id))
+    fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
+        self.system.topics().filter(|topic| described_by(&topic.name).is_none() && (self.is_visible)(topic.id))
     }
 
     /// Returns our topics that are granted to the partner, and the partner's topics that are granted to us.
-    fn shared(&self) -> impl Iterator<Item = &Topic> {
+    fn shared(&self) -> impl Iterator<Item = &Arc<Topic>> {
         let is_between = |topic: &Topic, owner: &OrgId, other: &OrgId| {
             topic.owner == *owner && topic.grantees().any(|org| org == other)
         };
@@ -175,11 +192,16 @@ impl Relation<'_> {
     fn feeds(&self, sender: &OrgId, reader: &OrgId) -> Vec<Feed> {
         // Go by the grants. An owner can read and write all of its topics, so its own access says nothing about their
         // direction.
-        let is_meant = |topic: &&Topic| match &topic.owner {
+        let is_meant = |topic: &&Arc<Topic>| match &topic.owner {
             owner if owner == sender => topic.grants(reader, Read, self.now_ms),
             _ => topic.grants(sender, Write, self.now_ms),
         };
-        let mut feeds: Vec<_> = self.shared().filter(is_meant).map(|it| Feed::of(&self.broker.ledgers, it)).collect();
+        let ledgers = &self.broker.ledgers;
+        let mut topics = Vec::from_iter(self.shared().filter(is_meant).map(FeedTopic::from));
+        let expected = ledgers.organisation().topics_read_by_name().into_iter().filter(|name| name.owner == *sender);
+        let absent = Vec::from_iter(expected.filter(|name| self.shared().all(|topic| topic.full_name() != *name)));
+        topics.extend(absent.into_iter().map(|name| FeedTopic { name, topic: None }));
+        let mut feeds: Vec<_> = topics.iter().map(|topic| Feed::of(ledgers, topic)).collect();
         feeds.sort_by(|left, right| left.topic.cmp(&right.topic));
         feeds
     }
@@ -199,6 +221,9 @@ impl Relation<'_> {
             for_us.extend((asker == them && request.owner == *us).then(|| format!("its {what}")));
             for_it.extend((asker == us && request.owner == *them).then(|| format!("our {what}")));
         }
+        let terms = terms::waiting(&broker.ledgers, &broker.invitations).remove(them);
+        let terms = terms.iter().flat_map(|terms| &terms.waiting);
+        for_it.extend(terms.map(|term| format!("from its invitation: {}", describe_term(them, term))));
         let pending = forwarding::pending(system).into_iter().map(|pending| pending.change);
         for_it.extend(pending.filter(|change| change.split([' ', '\'', '.']).any(|word| word == them.as_str())));
 
@@ -245,7 +270,7 @@ impl Relation<'_> {
     /// Returns the months that may have a statement. Statements also cover topics whose grants have ended, so the
     /// months start with the oldest topic that may ever have been shared.
     fn months(&self) -> Vec<String> {
-        let may_have_been = |topic: &&Topic| {
+        let may_have_been = |topic: &&Arc<Topic>| {
             !topic.is_at_home() && [self.us, self.them].iter().all(|org| self.system.shows_topic(org, topic.id))
         };
         let candidates =
@@ -254,7 +279,6 @@ impl Relation<'_> {
         let days = (first_ms.min(self.now_ms) / DAY_MS..=self.now_ms / DAY_MS).rev();
         let mut months: Vec<_> = days.map(|day| utc(day * DAY_MS)[.."2027-01".len()].to_owned()).collect();
         months.dedup();
-        months.truncate(MONTHS_MAX);
         months
     }
 
@@ -273,7 +297,8 @@ impl Relation<'_> {
                 || topic.partitions.iter().flatten().any(|node| system.org_of(*node) == Some(them))
                 || system.roster().is_core(them) && topic.visibility() == Visibility::Network
         };
-        let is_with_both = |topic: &&Topic| [us, them].iter().all(|org| topic.parties().any(|party| party == *org));
+        let is_with_both =
+            |topic: &&Arc<Topic>| [us, them].iter().all(|org| topic.parties().any(|party| party == *org));
         let joint = self.topics().filter(|topic| topic.owner != *us && topic.owner != *them).filter(is_with_both);
         let joint: Vec<_> = joint.map(|topic| topic.full_name().to_string()).collect();
         let joint = (!joint.is_empty()).then(|| format!("what we send and receive in: {}", some_of(joint)));

@@ -176,8 +176,11 @@ pub struct Request {
     pub topics: String,
     /// Whether it asks to write.
     pub write: bool,
-    /// What the access is needed for.
+    /// What the access is needed for or, if the topic is not offered, the asker's label for it.
     pub purpose: String,
+    /// `files` or `records` if the topic is not offered. Approving the request then also creates the topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub content: Option<String>,
 }
 
 /// A grant, revocation or hold that is not yet in force everywhere.
@@ -248,6 +251,7 @@ impl Status {
             topics: request.topics.to_string(),
             write: request.operation == PartnerOperation::Write,
             purpose: plain(&made.purpose),
+            content: made.unoffered.map(|content| content.to_string()),
         });
         let grant = |pending: forwarding::Pending| PendingGrant {
             change: pending.change,

@@ -20,6 +20,15 @@ pub fn begins_with(name: &str, prefix: &str) -> bool {
     name.starts_with(prefix) || !prefix.is_ascii() && composed()
 }
 
+/// Returns a text in the form in which a search compares it: in small letters, and with its accents composed.
+pub fn folded(text: &str) -> String {
+    if text.is_ascii() {
+        return text.to_ascii_lowercase();
+    }
+    // Going through the capitals makes `ß` equal `ss`, and a final sigma equal any other.
+    text.chars().flat_map(char::to_lowercase).flat_map(char::to_uppercase).flat_map(char::to_lowercase).nfc().collect()
+}
+
 /// Returns the start of a prefix that is the same in every spelling. A sorted list can be entered there.
 pub fn common_start(prefix: &str) -> &str {
     match prefix.find(|character: char| !character.is_ascii()) {
@@ -44,6 +53,15 @@ mod tests {
                 assert!(is_same(name, typed) && begins_with(name, folder), "{name:?} for {typed:?}");
                 assert!(name.starts_with(common_start(folder)), "{name:?} for {folder:?}");
             }
+        }
+    }
+
+    #[test]
+    fn a_search_finds_a_part_in_any_case_and_spelling() {
+        for (name, typed) in
+            [(SPELLINGS[1], "M\u{dc}LL"), (SPELLINGS[0], "bu\u{308}ro"), ("Straße", "STRASSE"), ("ΟΔΟΣΑ", "δος")]
+        {
+            assert!(folded(name).contains(&folded(typed)), "{typed} in {name}");
         }
     }
 

@@ -3,19 +3,22 @@
 use crate::originals::{Origin, Sources};
 use crate::session::is_about;
 use crate::settings::{ReceiptArchiveSettings, Settings, SinkSettings};
+use crate::sink::Pattern;
 use crate::{receipts, sink, source};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use waybill_broker::broker::Broker;
 use waybill_ledger::findings::{Check, Finding};
+use waybill_ledger::full_name::FullName;
 use waybill_node::{kept_files, unarchived};
 use waybill_tasks::{Tasks, tick};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The checks whose conditions a change of the configuration can end.
-const ENDED_BY_SETTINGS: [Check; 8] = [
+const ENDED_BY_SETTINGS: [Check; 9] = [
     Check::ReloadRefused,
     Check::SinkPaused,
     Check::ReceiptArchivePaused,
@@ -23,6 +26,7 @@ const ENDED_BY_SETTINGS: [Check; 8] = [
     Check::SourcePaused,
     Check::SourceSkipped,
     Check::SourceDeclined,
+    Check::SourceUnread,
     Check::FileOpen,
 ];
 
@@ -70,7 +74,9 @@ impl Folders {
         if is(Check::ReloadRefused) {
             !self.is_reload_refused.load(Ordering::Relaxed)
         } else if is(Check::SinkPaused) {
-            !sinks.iter().any(|sink| is_about(finding, &sink.topic, &sink.medium.to_string()))
+            let partner = finding.value_of("topic name").and_then(FullName::parse).map(|topic| topic.owner);
+            let of_patterns = Vec::from_iter(sinks.iter().filter_map(|sink| sink.for_partner(partner.as_ref()?)));
+            !sinks.iter().chain(&of_patterns).any(|sink| is_about(finding, &sink.topic, &sink.medium.to_string()))
         } else if is(Check::ReceiptArchivePaused) || is(Check::TimeStampDelayed) {
             let archive = receipt_archive.as_ref().filter(|it| is_about(finding, "", &it.medium.to_string()));
             archive.is_none_or(|archive| is(Check::TimeStampDelayed) && archive.time_stamps.is_none())
@@ -130,7 +136,13 @@ impl FolderTasks {
         for sink in &settings.sinks {
             if !self.sinks.iter().any(|(running, _)| running == sink) {
                 let tasks = self.tasks.group();
-                tasks.restarting("sink", (self.broker.clone(), sink.clone()), |(broker, sink)| sink::run(broker, sink));
+                let broker = self.broker.clone();
+                match sink.pattern() {
+                    Some(_) => {
+                        tasks.restarting("sink", Pattern::new(broker, sink.clone(), tasks.clone()), Pattern::run)
+                    }
+                    None => tasks.restarting("sink", (broker, sink.clone()), |(broker, sink)| sink::run(broker, sink)),
+                };
                 self.sinks.push((sink.clone(), tasks));
             }
         }
@@ -148,12 +160,29 @@ impl FolderTasks {
         }
     }
 
+    /// Returns the ids of the configured sinks, including those that a pattern has for any past or present partner.
+    async fn sink_ids(&self) -> BTreeSet<u64> {
+        let mut ids = BTreeSet::new();
+        for (sink, _) in &self.sinks {
+            ids.insert(sink.id());
+            if sink.pattern().is_some() {
+                // Until then, the node may not know all partners.
+                self.broker.health.serves_reads().await;
+                let roster = self.broker.ledgers.consensus.roster();
+                ids.extend(roster.organisations_ever().filter_map(|org| sink.for_partner(org)).map(|it| it.id()));
+            }
+        }
+        ids
+    }
+
     /// Reports the sinks and archives that this node no longer has. Our nodes would otherwise keep payloads for them.
     async fn report_removed(&self) {
         let node = &self.broker.ledgers.consensus;
         kept_files::await_reports(node).await;
-        for &(at, id) in node.organisation().sinks().keys() {
-            let is_removed = at == node.id() && !self.sinks.iter().any(|(sink, _)| sink.id() == id);
+        let reported = node.organisation().sinks();
+        let configured = self.sink_ids().await;
+        for &(at, id) in reported.keys() {
+            let is_removed = at == node.id() && !configured.contains(&id);
             while is_removed && !kept_files::report(node, id, None).await {
                 tick(RETRY_PAUSE).await;
             }

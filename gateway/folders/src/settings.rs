@@ -6,6 +6,7 @@ use rustls::pki_types::CertificateDer;
 use std::path::PathBuf;
 use std::time::Duration;
 use waybill_transport::http::client::Url;
+use waybill_types::OrgId;
 use waybill_types::digest::Hasher;
 
 /// A node's sources and sinks.
@@ -84,6 +85,8 @@ pub struct SourceSettings {
     pub resends: bool,
     /// Whether the connector stores the bytes, so that an original may change before it is delivered.
     pub copies: bool,
+    /// Whether the topic is meant to have no reader among the partners, so that this raises no alert.
+    pub is_private: bool,
     /// How long an original is set aside and watched before it is moved or deleted, where the system cannot tell that
     /// it is closed.
     pub watch: Duration,
@@ -109,7 +112,7 @@ pub enum AfterDelivery {
 /// A folder or a bucket's prefix that gets a topic's files.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SinkSettings {
-    /// The topic's name, as the organisation's clients know it.
+    /// The topic's name, as the organisation's clients know it, or a [pattern](Self::pattern).
     pub topic: String,
     /// The path as it is written in the configuration. With the topic, it identifies the sink.
     pub path: String,
@@ -133,6 +136,22 @@ pub struct SinkSettings {
 }
 
 impl SinkSettings {
+    /// If the topic is a pattern such as `*.invoices`, returns the name that each partner has for its topic.
+    pub fn pattern(&self) -> Option<&str> {
+        self.topic.strip_prefix("*.")
+    }
+
+    /// Returns the sink that a pattern has for one partner. It is the same sink as one that an operator writes out for
+    /// that topic and folder, so replacing such sinks by a pattern writes no file twice.
+    pub(crate) fn for_partner(&self, partner: &OrgId) -> Option<SinkSettings> {
+        Some(SinkSettings {
+            topic: format!("{partner}.{}", self.pattern()?),
+            path: format!("{}/{partner}", self.path.trim_end_matches('/')),
+            medium: self.medium.child(partner.as_str()),
+            ..self.clone()
+        })
+    }
+
     /// Returns a hash that distinguishes this sink from the topic's other sinks.
     pub(crate) fn path_hash(&self) -> [u8; 8] {
         short_hash(self.path.trim_end_matches('/'))

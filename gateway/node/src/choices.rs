@@ -10,7 +10,6 @@ use std::time::Duration;
 use tokio::time::sleep;
 use waybill_ledger::organisation::{self, Answer, Choose, Command, Configure, Configured};
 use waybill_protocol::error::Refusal;
-use waybill_types::TopicId;
 
 /// How often a change is tried. An attempt fails only because another node's change has succeeded.
 const ATTEMPTS_MAX: usize = 10;
@@ -18,7 +17,12 @@ const ATTEMPTS_MAX: usize = 10;
 const OVERWRITTEN_WITHIN: Duration = Duration::from_millis(500);
 
 /// Sets a choice for all our nodes, or removes it if `value` is `None`.
-pub(crate) async fn set(ledgers: &Ledgers, topic: TopicId, name: &str, value: Option<String>) -> Result<(), Refusal> {
+pub(crate) async fn set(
+    ledgers: &Ledgers,
+    topic: impl Into<Configured>,
+    name: &str,
+    value: Option<String>,
+) -> Result<(), Refusal> {
     change(ledgers, topic, name, |_| value.clone()).await
 }
 
@@ -26,10 +30,11 @@ pub(crate) async fn set(ledgers: &Ledgers, topic: TopicId, name: &str, value: Op
 /// the choice meanwhile.
 pub(crate) async fn change(
     ledgers: &Ledgers,
-    topic: TopicId,
+    topic: impl Into<Configured>,
     name: &str,
     update: impl Fn(Option<&str>) -> Option<String>,
 ) -> Result<(), Refusal> {
+    let topic = &topic.into();
     for _ in 0..ATTEMPTS_MAX {
         let is_made = if ledgers.system().rules().change_single_choices() {
             change_one(ledgers, topic, name, &update).await?
@@ -47,27 +52,27 @@ pub(crate) async fn change(
 /// then up to date, since this node has applied the ledger up to the refused command.
 async fn change_one(
     ledgers: &Ledgers,
-    topic: TopicId,
+    topic: &Configured,
     name: &str,
     update: &impl Fn(Option<&str>) -> Option<String>,
 ) -> Result<bool, Refusal> {
     let _turn = ledgers.choosing.lock().await;
-    let expected = ledgers.organisation().reading(topic, name);
+    let expected = ledgers.organisation().reading(topic.clone(), name);
     let value = update(expected.as_deref());
-    write(ledgers, Command::Choose(Choose { topic, name: name.to_owned(), expected, value })).await
+    write(ledgers, Command::Choose(Choose { resource: topic.clone(), name: name.to_owned(), expected, value })).await
 }
 
 /// Writes all choices of the topic back with one of them changed, as rules before 0.5 require. Returns false if another
 /// node has undone the change in the same way.
 async fn replace_all(
     ledgers: &Ledgers,
-    topic: TopicId,
+    topic: &Configured,
     name: &str,
     update: &impl Fn(Option<&str>) -> Option<String>,
 ) -> Result<bool, Refusal> {
     let turn = ledgers.choosing.lock().await;
     ledgers.catch_up_with_organisation().await?;
-    let resource = Configured::Reading(topic);
+    let resource = topic.clone();
     let mut settings = ledgers.organisation().settings(&resource);
     let before = settings.extract_if(.., |(other, _)| other == name).last().map(|(_, value)| value);
     let value = update(before.as_deref());
@@ -81,7 +86,7 @@ async fn replace_all(
     sleep(OVERWRITTEN_WITHIN).await;
     ledgers.catch_up_with_organisation().await?;
     // A third value comes from another change of the same choice, which counts as the later one.
-    let now = ledgers.organisation().reading(topic, name);
+    let now = ledgers.organisation().reading(topic.clone(), name);
     Ok(now == value || now != before)
 }
 

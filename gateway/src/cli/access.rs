@@ -1,9 +1,13 @@
 //! `waybill access` lists and changes the grants, offers and requests between organisations.
 
-use super::client::{Preferred, fetch_report, send};
+use super::client::{Preferred, Target, ask, fetch_report, send};
+use super::confirm::Repeated;
 use super::{CliError, NodeArguments, Output, dates, runtime};
-use clap::Subcommand;
-use waybill_admin::operations::access::{AccessChange, ListAccess};
+use clap::{ArgGroup, Subcommand};
+use hyper::StatusCode;
+use waybill_admin::operations::access::{AccessChange, ListAccess, PreviewSharing};
+use waybill_protocol::text::plain;
+use waybill_types::OrgId;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct AccessArguments {
@@ -63,17 +67,27 @@ enum AccessCommand {
         to: Option<String>,
     },
     /// Ask a partner for access.
+    #[command(group(ArgGroup::new("kind").required(true)))]
     Ask {
         /// The partner's topics: `acme.orders`, or `acme.lab-*`.
         topics: String,
         /// Ask for write access instead of read access.
         #[arg(long)]
         write: bool,
-        /// What the access is needed for.
-        #[arg(long)]
-        purpose: String,
+        /// What the access is needed for. The partner must offer the topics.
+        #[arg(long, group = "kind")]
+        purpose: Option<String>,
+        /// Ask a partner that you have invited for one topic that it does not offer, and say what people call it: Invoices.
+        #[arg(long, group = "kind", conflicts_with = "write")]
+        label: Option<String>,
+        /// With --label: the topic is to carry files.
+        #[arg(long, requires = "label", conflicts_with_all = ["purpose", "withdraw"])]
+        files: bool,
+        /// Take the request back.
+        #[arg(long, group = "kind")]
+        withdraw: bool,
     },
-    /// Approve a partner's request.
+    /// Approve a partner's request. A topic that your inviter asks for is created if need be.
     Approve {
         /// The partner that asked.
         partner: String,
@@ -85,6 +99,9 @@ enum AccessCommand {
         /// When access expires: 2027-01-31T12:00Z, or 30d from now. A date means 00:00 UTC, so it leaves that day out.
         #[arg(long, value_name = "TIME", value_parser = dates::expiry)]
         until: Option<String>,
+        /// Confirm that a topic which exists, or whose name is in use, is shared. The preview ends with the whole command.
+        #[arg(long, value_name = "PLAN")]
+        as_shown: Option<String>,
     },
     /// Decline a partner's request.
     Decline {
@@ -138,7 +155,22 @@ pub(super) fn run(arguments: AccessArguments, out: &Output) -> Result<(), CliErr
     if let AccessCommand::Grant { until, .. } | AccessCommand::Approve { until, .. } = &command {
         dates::remark_on_until(until.as_deref());
     }
-    out.say(format_args!("{}", runtime.block_on(send(&address, &change(command)?))?.trim_end()))
+    let change = change(command)?;
+    match runtime.block_on(send(&address, &change)) {
+        Ok(done) => out.say(format_args!("{}", done.trim_end())),
+        Err(error) => Err(runtime.block_on(unconfirmed(&address, &change, &error, out)).unwrap_or(error)),
+    }
+}
+
+/// If an approval was refused because it needs a second confirmation, returns the preview with the command that confirms.
+async fn unconfirmed(address: &Target, change: &AccessChange, error: &CliError, out: &Output) -> Option<CliError> {
+    let AccessChange::Approve { partner, topics, write: false, as_shown, .. } = change else { return None };
+    let partner = OrgId::new(partner).ok().filter(|_| error.has_status(StatusCode::CONFLICT))?;
+    // Without a preview, as from an older node, the refusal stands as it is.
+    let Ok(Some(sharing)) = ask(address, &PreviewSharing { partner, topic: topics.clone() }).await else { return None };
+    let reason = format!("nothing is shared yet. {} To share it, run", plain(&sharing.warnings.join(" ")));
+    let command = Repeated::typed(out).with_option("--as-shown", &sharing.plan);
+    (as_shown.as_ref() != Some(&sharing.plan)).then(|| command.unconfirmed(reason, out))
 }
 
 fn change(command: AccessCommand) -> Result<AccessChange, CliError> {
@@ -153,12 +185,16 @@ fn change(command: AccessCommand) -> Result<AccessChange, CliError> {
         }
         AccessCommand::Offer { topics, description, to } => AccessChange::Offer { topics, description, partner: to },
         AccessCommand::Withdraw { topics, to } => AccessChange::Withdraw { topics, partner: to },
-        AccessCommand::Ask { topics, write, purpose } => {
+        AccessCommand::Ask { topics, write, purpose, label, files, .. } => {
             let (owner, topics) = partners(topics)?;
-            AccessChange::Ask { owner, topics, write, purpose }
+            match (purpose, label) {
+                (Some(purpose), _) => AccessChange::Ask { owner, topics, write, purpose },
+                (None, Some(label)) => AccessChange::AskToShare { owner, topic: topics, label, files },
+                (None, None) => AccessChange::TakeBack { owner, topics, write },
+            }
         }
-        AccessCommand::Approve { partner, topics, write, until } => {
-            AccessChange::Approve { partner, topics, write, until }
+        AccessCommand::Approve { partner, topics, write, until, as_shown } => {
+            AccessChange::Approve { partner, topics, write, until, as_shown }
         }
         AccessCommand::Decline { partner, topics, write, reason } => {
             AccessChange::Decline { partner, topics, write, reason }

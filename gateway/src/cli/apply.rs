@@ -23,7 +23,7 @@ pub(super) struct Arguments {
     /// Only show what would change.
     #[arg(long)]
     dry_run: bool,
-    /// Also take away the grants, invitations, budgets, feeds, ACLs and quotas that the file lacks.
+    /// Also take away the grants, invitations, budgets, feeds, requests, ACLs and quotas that the file lacks.
     #[arg(long)]
     prune: bool,
     /// Prune even by a file without entries, which takes everything away.
@@ -45,8 +45,9 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     let runtime = runtime()?;
     let current: Current = runtime.block_on(ask(&address, &ShowDeclaration))?;
     let Some(wanted) = wanted else {
-        let text = toml_edit::ser::to_string_pretty(&current.declaration).map_err(CliError::usage)?;
-        return out.show(&current.declaration, || text.trim_end());
+        let file = current.exported();
+        let text = toml_edit::ser::to_string_pretty(&file).map_err(CliError::usage)?;
+        return out.show(&file, || text.trim_end());
     };
 
     if let Some(file) = file {
@@ -78,7 +79,10 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     let failed = if dry_run {
         plan.stages.iter().flatten().for_each(|step| tell(step, out));
         plan.withdraw.iter().for_each(|org| tell(format!("withdraw the invitation of {org}"), out));
-        plan.invite.iter().for_each(|org| tell(format!("invite {org}"), out));
+        for org in &plan.invite {
+            tell(format!("invite {org}"), out);
+            plan.terms.get(org).into_iter().flatten().for_each(|step| tell(step, out));
+        }
         0
     } else {
         runtime.block_on(carry_out(&plan, current.grants_per_step, &address, node, out))

@@ -2,9 +2,9 @@
 
 use super::node::{Kind, NodeCommand};
 use super::{
-    CliError, Output, access, alerts, apply, approve, audit, backup, config, contract, delivery, dev, feed, file, find,
-    fork, group, help, hold, init, install, invite, keys, manual, network, node, org, partner, password, payload,
-    receipt, recover, restore, s3, secure, statement, status, topic,
+    CliError, Output, access, alerts, apply, approve, audit, backup, clerk, config, contract, delivery, dev, feed,
+    file, find, fork, group, help, hold, init, install, invite, keys, manual, network, node, org, partner, password,
+    payload, receipt, recover, restore, s3, secure, statement, status, topic,
 };
 use clap::Parser;
 
@@ -82,6 +82,10 @@ pub(super) enum Command {
     /// Users log in with Kafka clients and on the web page. The password is asked for, or read from standard input. It
     /// is sent to the node, so use TLS from another machine.
     Password(password::Arguments),
+    /// Create a user who sends and receives on the web page, for chosen partners.
+    ///
+    /// A clerk sees and writes only the topics whose other parties are all hers, and has no right on the cluster.
+    Clerk(clerk::Arguments),
     /// Share topics with partners, and list what they share with you.
     Access(access::AccessArguments),
     /// List failed checks and unusual behaviour.
@@ -90,7 +94,7 @@ pub(super) enum Command {
     Partner(partner::Arguments),
     /// Make the node agree with a TOML file, or export one.
     ///
-    /// The file has partners, topics, grants, budgets, feeds, ACLs and quotas. The command can be repeated, deletes no
+    /// The file has partners, topics, grants, budgets, feeds, requests, ACLs and quotas. The command can be repeated, deletes no
     /// topic, and takes nothing away without --prune.
     Apply(apply::Arguments),
     /// Get an alert when a topic is silent for too long.
@@ -183,6 +187,7 @@ impl Command {
             Command::Group(arguments) => group::run(arguments, out),
             Command::File(arguments) => file::run(arguments, out),
             Command::Find(arguments) => find::run(&arguments, out),
+            Command::Clerk(arguments) => clerk::run(arguments, out),
             Command::Password(arguments) => password::run(arguments, out),
             Command::S3(arguments) => s3::run(arguments, out),
             Command::Partner(arguments) => partner::run(arguments, out),

@@ -25,6 +25,7 @@ mod audit;
 mod backup;
 mod card;
 mod choose;
+mod clerk;
 mod client;
 mod commands;
 mod config;

@@ -21,10 +21,7 @@ pub(super) struct Arguments {
 
 pub(super) fn run(Arguments { user, delete, node }: Arguments, out: &Output) -> Result<(), CliError> {
     let user = user.strip_prefix("User:").unwrap_or(&user);
-    let password = (!delete).then(|| read(&format!("New password of {user}"))).transpose()?;
-    if !delete && stdin().is_terminal() && password != Some(read("Again")?) {
-        return Err(CliError::usage("the passwords differ: nothing was changed"));
-    }
+    let password = (!delete).then(|| read_new(user)).transpose()?;
     let dir = node.found_dir().ok().flatten();
     let is_administrator = dir.as_ref().is_some_and(|dir| dir.is_administrator(user));
     if is_administrator && password.as_ref().is_some_and(|it| !it.is_empty() && !fits_properties(it)) {
@@ -43,6 +40,15 @@ pub(super) fn run(Arguments { user, delete, node }: Arguments, out: &Output) -> 
     }
     out.fields(json!({ "user": user, "deleted": delete }));
     out.say(format_args!("{} {user}.", if delete { "Deleted the user" } else { "Set the password of" }))
+}
+
+/// Reads a user's new password, and at a terminal asks for it twice.
+pub(super) fn read_new(user: &str) -> Result<String, CliError> {
+    let password = read(&format!("New password of {user}"))?;
+    if stdin().is_terminal() && password != read("Again")? {
+        return Err(CliError::usage("the passwords differ: nothing was changed"));
+    }
+    Ok(password)
 }
 
 /// Reads a password from the terminal without echoing it or, if there is no terminal, from the first line of standard

@@ -289,10 +289,17 @@ fn approval(approval: &Approval, flags: &str, is_root_offline: bool) -> String {
     if *needs_us { format!("{said}\n  to agree: waybill approve {organisation} {words}{flags}") } else { said }
 }
 
-fn request(Request { partner, topics, write, purpose, .. }: &Request, flags: &str) -> String {
+fn request(Request { partner, topics, write, purpose, content, .. }: &Request, flags: &str) -> String {
     let (verb, write) = if *write { ("write", " --write") } else { ("read", "") };
     let command = format!("waybill access approve{write}{flags} {partner} {}", word(topics));
-    format!("{partner} asks to {verb} {topics}: {purpose}\n  to agree: {command}")
+    match content {
+        Some(content) => {
+            format!(
+                "{partner} asks to read the {content} in your topic {topics}, which it calls {purpose:?}\n  to create and share it: {command}"
+            )
+        }
+        None => format!("{partner} asks to {verb} {topics}: {purpose}\n  to agree: {command}"),
+    }
 }
 
 fn unanswered(Unanswered { owner, topics }: &Unanswered, flags: &str) -> String {
@@ -353,7 +360,8 @@ mod tests {
     fn a_suggested_command_is_safe_to_paste() {
         let partner = "globex".into();
         let owner = "acme".into();
-        let asked = Request { partner, owner, topics: "lab-*".into(), write: true, purpose: "study 17".into() };
+        let asked =
+            Request { partner, owner, topics: "lab-*".into(), write: true, purpose: "study 17".into(), content: None };
         let flags = format!(" --dir {}", word("Bob's node"));
         assert!(
             request(&asked, &flags).ends_with(r"waybill access approve --write --dir 'Bob'\''s node' globex 'lab-*'")

@@ -3,8 +3,6 @@
 use super::request::Fields;
 use super::response;
 use crate::certificate::{self, Mark, WantedSchemas};
-use axum::http::StatusCode;
-use axum::http::header::{CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY};
 use axum::response::Response;
 use bytes::Bytes;
 use waybill_admin::operations::receipts::export_schemas;
@@ -17,10 +15,13 @@ use waybill_tasks::blocking;
 /// The query parameter that turns a receipt's link into the link to its certificate.
 pub(crate) const AS_CERTIFICATE: (&str, &str) = ("html", "yes");
 
+/// How much of a document's name goes into that of its certificate, which file systems limit to 255 bytes.
+const TITLE_BYTES_MAX: usize = 200;
+
 /// A receipt that was just exported.
 pub(crate) struct Download {
     pub receipt: Vec<u8>,
-    /// The file's name without its extension. It must be safe in a header, as a topic's name and numbers are.
+    /// The file's name without its extension.
     pub stem: String,
     /// The record that was asked for, if the receipt has others too.
     pub mark: Option<Mark>,
@@ -63,8 +64,13 @@ impl Download {
         } else {
             (receipt, "receipt")
         };
-        let reply = response::new(StatusCode::OK, "application/octet-stream", bytes.into());
-        let reply = response::with(reply, CONTENT_SECURITY_POLICY, "sandbox allow-downloads");
-        Ok(response::with(reply, CONTENT_DISPOSITION, &format!("attachment; filename=\"{stem}.{extension}\"")))
+        Ok(response::attachment(&format!("{stem}.{extension}"), bytes.into()))
     }
+}
+
+/// Returns the stem of a receipt or certificate that is named after its document, such as `Invoice 17.pdf - certificate`.
+pub(crate) fn stem_after(document: &str, query: &Fields) -> String {
+    let leaf = document.rsplit(['/', '\\']).find(|part| !part.is_empty()).unwrap_or("document");
+    let title = &leaf[..leaf.floor_char_boundary(TITLE_BYTES_MAX)];
+    if query.text(AS_CERTIFICATE.0) == AS_CERTIFICATE.1 { format!("{title} - certificate") } else { title.to_owned() }
 }

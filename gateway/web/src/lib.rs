@@ -13,6 +13,7 @@
 //! - Pages find topics and groups only through a [`Viewer`], which asks the same gate that authorises Kafka requests.
 //! - A GET changes nothing, with two exceptions: it can finish a sign-in, and it can pull the batches of a lazy topic
 //!   once the user has agreed.
+//! - A clerk's pages, which are in [`pages::exchange`], never say topic, partition, offset or batch.
 //! - Every list on a page has a bounded length.
 //!
 //! # Layout
@@ -26,7 +27,8 @@
 //! | [`certificate`] | a receipt as one HTML page, and the checker that runs in a browser |
 //! | [`decisions`] | who signed each grant |
 //! | [`transfers`] | uploads and downloads of files |
-//! | [`download`] | downloads of receipts and certificates |
+//! | [`download`], [`statement`] | downloads of receipts and certificates; of monthly statements |
+//! | [`local_time`] | times in the viewer's zone |
 //! | [`server`] | handing the listener's requests to the router |
 //! | [`request`], [`response`] | cookies and forms; security headers and static files |
 #![deny(clippy::unwrap_used, clippy::panic)]
@@ -39,6 +41,7 @@ mod actions;
 pub mod certificate;
 mod decisions;
 mod download;
+mod local_time;
 mod loopback;
 mod pages;
 mod paths;
@@ -48,6 +51,7 @@ mod response;
 mod secure;
 mod server;
 mod sessions;
+mod statement;
 mod transfers;
 mod viewer;
 
@@ -57,7 +61,8 @@ pub use provider::ProviderClient;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use decisions::Decisions;
-use pages::{Loaded, Visit, file_log, files, find, record_parts, records};
+use pages::exchange::{self, Direction};
+use pages::{Loaded, Visit, file_log, files, find, record_parts, records, requests};
 use parking_lot::Mutex;
 use request::Fields;
 use sessions::Notice;
@@ -66,6 +71,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use viewer::Viewer;
 use waybill_admin::missing_evidence::MissingEvidence;
+use waybill_admin::reply::Refused;
 use waybill_auth::tls::Keystore;
 use waybill_broker::broker::Broker;
 use waybill_consensus::node::Awaited;
@@ -174,18 +180,27 @@ impl Site {
             records::PATH => Loaded::Records(Box::pin(records::load(self, &viewer, &query)).await),
             find::PATH => Loaded::Found(Box::pin(find::load(self, &viewer, &query)).await),
             file_log::PATH => Loaded::FileLog(Box::pin(file_log::load(&self.broker, &viewer, &query)).await),
+            exchange::SENT => Loaded::Exchanged(Box::pin(exchange::load(self, &viewer, &query, Direction::Sent)).await),
+            exchange::RECEIVED => {
+                Loaded::Exchanged(Box::pin(exchange::load(self, &viewer, &query, Direction::Received)).await)
+            }
+            exchange::SEARCH => Loaded::Searched(Box::pin(exchange::search::load(self, &viewer, &query)).await),
+            requests::CONFIRM => Loaded::Sharing(Box::pin(requests::load(&self.broker, &viewer, &query)).await),
             pages::evidence::CONTENT => {
                 let download = Box::pin(pages::evidence::download(&self.broker, &viewer, &query)).await;
-                return missing
-                    .attach(download.unwrap_or_else(|reason| response::text(StatusCode::NOT_FOUND, &reason)));
+                return missing.attach(download.unwrap_or_else(|reason| not_downloaded(&viewer, &reason)));
             }
             record_parts::BYTES => {
                 let download = Box::pin(record_parts::download(self, &viewer, &query)).await;
-                return download.unwrap_or_else(|reason| response::text(StatusCode::NOT_FOUND, &reason));
+                return download.unwrap_or_else(|reason| not_downloaded(&viewer, &reason));
             }
             files::RECEIPT => {
                 let download = Box::pin(files::receipt(&self.broker, &viewer, &query)).await;
-                return download.unwrap_or_else(|reason| response::text(StatusCode::NOT_FOUND, &reason));
+                return download.unwrap_or_else(|reason| not_downloaded(&viewer, &reason));
+            }
+            statement::PATH => {
+                let download = Box::pin(statement::download(&self.broker, &viewer, &query)).await;
+                return download.unwrap_or_else(|Refused(status, reason)| response::text(status, &reason));
             }
             _ => Loaded::Nothing,
         };
@@ -198,4 +213,9 @@ impl Site {
         let failed = |_| response::text(StatusCode::INTERNAL_SERVER_ERROR, "The page failed: see the node's log.");
         rendered.await.unwrap_or_else(failed)
     }
+}
+
+fn not_downloaded(viewer: &Viewer, reason: &str) -> Response {
+    let plain = "This cannot be downloaded now. Go back and try again later, or tell your administrator.";
+    response::text(StatusCode::NOT_FOUND, &viewer.explain(plain, reason))
 }

@@ -41,7 +41,7 @@ async fn answer(site: &Arc<Site>, head: Parts, body: Body) -> Response {
     match response::asset(head.uri.path()) {
         Some(asset) => asset,
         None if dropped::is_upload(&head) => dropped::verify(site, body).await,
-        None => site.render(Viewer::operator(site.broker.naming.clone()), head.uri, None).await,
+        None => site.render(Viewer::operator(site.broker.naming.clone(), &head), head.uri, None).await,
     }
 }
 

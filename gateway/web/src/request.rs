@@ -37,6 +37,11 @@ impl Fields {
         self.0.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value)
     }
 
+    /// Returns the words of a field that separates them by commas or spaces.
+    pub fn list(&self, name: &str) -> Vec<String> {
+        self.text(name).split([',', ' ']).filter(|word| !word.is_empty()).map(str::to_owned).collect()
+    }
+
     pub fn number<T: FromStr>(&self, name: &str) -> Result<T, NotANumber> {
         self.text(name).trim().parse().map_err(|_| NotANumber(name.to_owned()))
     }

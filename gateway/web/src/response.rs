@@ -2,10 +2,12 @@
 
 use crate::certificate;
 use axum::body::Body;
-use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, LOCATION};
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, LOCATION};
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use maud::Markup;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use waybill_protocol::text::plain;
 
 /// The separate checker of certificates.
 pub(crate) const CHECKER: &str = "/ui/checker.html";
@@ -44,6 +46,17 @@ pub(crate) fn text(status: StatusCode, sentence: &str) -> Response {
     new(status, "text/plain; charset=utf-8", format!("{sentence}\n").into())
 }
 
+/// Returns a file that the browser saves, and never shows. Its name (RFC 6266) is the last part of `name`, without the
+/// characters that could disguise its extension.
+pub(crate) fn attachment(name: &str, body: Body) -> Response {
+    let leaf = plain(name.rsplit(['/', '\\']).find(|part| !part.trim_matches('.').is_empty()).unwrap_or("file"));
+    let ascii = leaf.replace(|it: char| !it.is_ascii_alphanumeric() && !".-".contains(it), "_");
+    let disposition =
+        format!("attachment; filename=\"{ascii}\"; filename*=UTF-8''{}", utf8_percent_encode(&leaf, NON_ALPHANUMERIC));
+    let response = with(new(StatusCode::OK, "application/octet-stream", body), CONTENT_DISPOSITION, &disposition);
+    with(response, CONTENT_SECURITY_POLICY, "sandbox allow-downloads")
+}
+
 pub(crate) fn redirect(to: &str) -> Response {
     with(text(StatusCode::SEE_OTHER, "See other."), LOCATION, to)
 }
@@ -57,6 +70,7 @@ pub(crate) fn asset(path: &str) -> Option<Response> {
     let (content_type, body) = match path {
         "/ui/page.css" => ("text/css; charset=utf-8", include_str!("assets/page.css")),
         "/ui/page.js" => ("text/javascript; charset=utf-8", include_str!("assets/page.js")),
+        "/ui/upload.js" => ("text/javascript; charset=utf-8", include_str!("assets/upload.js")),
         "/ui/icon.svg" => ("image/svg+xml", include_str!("assets/icon.svg")),
         CHECKER => return Some(checker()),
         _ => return None,

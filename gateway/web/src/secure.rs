@@ -128,7 +128,7 @@ async fn change(
             tracing::info!(?user, %address, action = path, result = ?sentence, "a change on the web page");
             (Notice::Done(sentence, secret), next)
         }
-        Err(error) => (Notice::Refused(error.to_string()), None),
+        Err(error) => (Notice::Refused(error.to_string()), error.next()),
     };
     *session.notice.lock() = Some(notice);
     response::redirect(next.as_deref().unwrap_or(form.next()))
@@ -164,7 +164,7 @@ async fn download(
     match started {
         Ok(response) => response.map(|body| while_signed_in(door, head, body)),
         Err(error) => {
-            *session.notice.lock() = Some(Notice::Refused(format!("Not downloaded: {error}.")));
+            *session.notice.lock() = Some(Notice::Refused(format!("Not downloaded: {}.", viewer.explain_file(&error))));
             response::redirect(form.next())
         }
     }

@@ -3,26 +3,32 @@
 //! For a signed-in user, the gate that authorises Kafka requests decides. Pages ask at every refresh what to leave out,
 //! so they use the checks that do not count as denials.
 
+use super::local_time::LocalZone;
 use super::sessions::SignedIn;
 use axum::http::request::Parts;
+use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use waybill_admin::operations::alerts;
 use waybill_auth::Principal;
 use waybill_broker::access::{Acls, CLUSTER, EvidenceTopic, Session};
 use waybill_broker::audit::Door;
 use waybill_broker::broker::Broker;
+use waybill_broker::files::FileError;
 use waybill_broker::session::Context;
 use waybill_ledger::organisation::alerts::Alert;
 use waybill_ledger::organisation::{AclOperation, ResourceKind};
 use waybill_node::lookup::{self, LookupError, Meant};
 use waybill_node::names::{NamedTopic, Naming};
-use waybill_types::TopicId;
+use waybill_types::{OrgId, TopicId};
 
 pub(crate) struct Viewer {
     naming: Naming,
     /// The signed-in user, or `None` on the read-only page of the HTTP port. An operator there sees everything but
     /// records and files, and can change nothing.
     user: Option<User>,
+    pub zone: LocalZone,
 }
 
 struct User {
@@ -32,8 +38,8 @@ struct User {
 }
 
 impl Viewer {
-    pub fn operator(naming: Naming) -> Self {
-        Viewer { naming, user: None }
+    pub fn operator(naming: Naming, head: &Parts) -> Self {
+        Viewer { naming, user: None, zone: LocalZone::of(&head.headers) }
     }
 
     pub fn user(broker: &Broker, signed_in: &SignedIn, address: SocketAddr, head: &Parts) -> Self {
@@ -42,7 +48,45 @@ impl Viewer {
         let request = format!("{} {}", head.method, head.uri.path());
         let session = Session::new(broker.gate.clone(), Context::outside(principal, address, ""), Door::Web, request);
         let session = session.with_typed_names();
-        Viewer { naming: broker.naming.clone(), user: Some(User { session, acls, token: signed_in.token.clone() }) }
+        let user = User { session, acls, token: signed_in.token.clone() };
+        Viewer { naming: broker.naming.clone(), user: Some(user), zone: LocalZone::of(&head.headers) }
+    }
+
+    /// Returns the viewer's partners, or `None` if the viewer is not a clerk.
+    pub fn partners_of_clerk(&self) -> Option<Arc<BTreeSet<OrgId>>> {
+        self.user.as_ref()?.session.partners_of_clerk()
+    }
+
+    pub fn is_clerk(&self) -> bool {
+        self.partners_of_clerk().is_some()
+    }
+
+    /// Chooses the words for a failure. A clerk gets `plain`, since she knows nothing of Kafka and cannot act on the
+    /// details. Those go to the node's log, where her administrator finds them, so they must not name a file.
+    pub fn explain(&self, plain: &str, details: impl Display) -> String {
+        if !self.is_clerk() {
+            return details.to_string();
+        }
+        tracing::info!(user = ?self.principal().map(Principal::user), %details, "a clerk's request has failed");
+        plain.to_owned()
+    }
+
+    /// Says in a clause why a transfer has failed.
+    pub fn explain_file(&self, error: &FileError) -> String {
+        match error {
+            FileError::NoTopic(_) | FileError::NotOfFiles(_) | FileError::Denied(_) => {
+                self.explain("you may not do this. Ask your administrator", error)
+            }
+            FileError::Unavailable(_) => {
+                self.explain("this is not possible at the moment. Try again later, or tell your administrator", error)
+            }
+            _ => error.to_string(),
+        }
+    }
+
+    /// Whether a listing may show what concerns this topic, which may be gone.
+    pub fn sees_known(&self, id: TopicId) -> bool {
+        self.user.as_ref().is_none_or(|user| user.session.may_see_known(id))
     }
 
     pub fn principal(&self) -> Option<&Principal> {
@@ -85,8 +129,7 @@ impl Viewer {
     /// The topics that clients can no longer use, in which the organisation has sent or signed for something. The
     /// newest comes first.
     pub fn former_topics(&self) -> impl Iterator<Item = EvidenceTopic> {
-        let sees = |id| self.user.as_ref().is_none_or(|user| user.session.may_see_known(id));
-        let visible = lookup::former(&self.naming).filter(move |known| sees(known.topic.id));
+        let visible = lookup::former(&self.naming).filter(|known| self.sees_known(known.topic.id));
         visible
             .map(|known| EvidenceTopic { name: self.naming.name_of(known.topic.id), topic: known.topic.clone().into() })
     }

@@ -5,9 +5,12 @@ use crate::feeds::Feed;
 use crate::operations::lookups::find_topic;
 use crate::reply::Refused;
 use serde::{Deserialize, Serialize};
+use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_node::feeds::{self, Expectation, SENDER_HEADER, ScheduleError};
+use waybill_ledger::state_machine::check_topic_name;
+use waybill_node::feeds::{Expectation, FeedTopic, SENDER_HEADER, ScheduleError};
+use waybill_node::ledgers::Ledgers;
 use waybill_node::lookup::LookupError;
 use waybill_protocol::error::Refusal;
 use waybill_tasks::spawn_blocking;
@@ -26,7 +29,7 @@ impl Question for ListFeeds {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FeedCommand {
-    /// The topic, by a name that our clients use.
+    /// The topic, by a name that our clients use. A partner's topic that has yet to come needs its full name.
     pub topic: String,
     /// What we expect from now on. An empty expectation removes the current one.
     pub expects: Option<Expectation>,
@@ -74,36 +77,55 @@ impl AdminCommand for FeedCommand {
     fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<Self::Error> {
         Box::pin(async move {
             let ledgers = &broker.ledgers;
-            let topic = find_topic(&session, &self.topic)?;
+            let feed = find_feed(ledgers, &session, &self.topic)?;
             let expects = self.expects.map(|it| Some(it).filter(|it| *it != Expectation::default()));
             expects.iter().flatten().try_for_each(|it| it.schedule().map(drop))?;
             if !ledgers.system().rules().know_acceptance() {
                 return Err(FeedError::RulesTooOld);
             }
-            if self.sender_header == Some(true) && topic.has_files() {
+            if self.sender_header == Some(true) && feed.topic.as_ref().is_some_and(|topic| topic.has_files()) {
                 return Err(FeedError::HasFiles);
             }
 
             if let Some(is_wanted) = self.sender_header {
-                feeds::set_sender_header(ledgers, topic.id, is_wanted).await?;
+                feed.set_sender_header(ledgers, is_wanted).await?;
             }
             if let Some(expects) = expects {
                 // Mark the topic as used. Otherwise, if it is beyond its owner's budget, this node would not follow it,
                 // and it would seem silent.
-                if expects.is_some() {
-                    broker.exchange.note_use(&topic);
+                if let Some(topic) = feed.topic.as_ref().filter(|_| expects.is_some()) {
+                    broker.exchange.note_use(topic);
                 }
-                feeds::expect(ledgers, topic.id, expects).await?;
+                feed.expect(ledgers, expects).await?;
             }
-            let expects = feeds::expecting(ledgers, topic.id).map(|it| format!("something {}", it.expectation));
-            let header = match (feeds::has_sender_header(ledgers, topic.id), self.sender_header) {
+            let expects = feed.expecting(ledgers).map(|it| format!("something {}", it.expectation));
+            let header = match (feed.has_sender_header(ledgers), self.sender_header) {
                 (true, _) => format!(", and its consumers get the header {SENDER_HEADER}"),
                 (false, Some(_)) => format!(", and its consumers do not get the header {SENDER_HEADER}"),
                 (false, None) => String::new(),
             };
-            Ok(format!("{} expects {}{header}", self.topic, expects.as_deref().unwrap_or("nothing")))
+            let absent = match (&feed.topic, &expects) {
+                (None, Some(_)) => {
+                    format!("\n{} does not share this topic with us yet, which counts as silence", feed.name.owner)
+                }
+                _ => String::new(),
+            };
+            Ok(format!("{} expects {}{header}{absent}", self.topic, expects.as_deref().unwrap_or("nothing")))
         })
     }
+}
+
+/// Finds the topic that an operator has named or, failing that, takes the name for a partner's topic that has yet to come.
+fn find_feed(ledgers: &Ledgers, session: &Session, name: &str) -> Result<FeedTopic, LookupError> {
+    let unknown = match find_topic(session, name) {
+        Ok(topic) => return Ok(FeedTopic::from(&topic)),
+        Err(unknown @ LookupError::Unknown(_)) => unknown,
+        Err(ambiguous) => return Err(ambiguous),
+    };
+    let system = ledgers.system();
+    let full_name = system.roster().full_name(name).filter(|_| system.rules().know_terms());
+    let of_partner = full_name.filter(|it| it.owner != ledgers.org && check_topic_name(&it.name).is_ok());
+    of_partner.map(|name| FeedTopic { name, topic: None }).ok_or(unknown)
 }
 
 pub(super) async fn list(call: Call) -> Result<Vec<Feed>, Refused> {

@@ -16,6 +16,7 @@ use waybill_broker::broker::Broker;
 use waybill_identity::invitation::{Code, Invitation, Pin};
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::roster::{CORE_MAX, Roster};
+use waybill_node::joining::terms::{self, TermsError};
 use waybill_node::joining::{CodeError, Issued, ProposalError, Replacement, Usage};
 use waybill_types::address::{CHOSEN_AT_START, to_dial};
 use waybill_types::calendar::utc;
@@ -152,6 +153,14 @@ pub enum InvitationError {
     /// There is nothing to withdraw.
     #[error("this node has no open invitation for {0}")]
     NotInvited(OrgId),
+    /// The code is another node's, so only its terms could be cancelled here.
+    #[error(
+        "{0} will get no grants when it joins, but its code stays valid: withdraw it at node {1}, which has issued it"
+    )]
+    IssuedElsewhere(OrgId, NodeId),
+    /// What the code's holder was to get could not be cancelled.
+    #[error(transparent)]
+    Terms(#[from] TermsError),
     /// Some nodes have yet to be upgraded.
     #[error("invitations need rules 0.3: `waybill network rules` shows who must upgrade first")]
     RulesTooOld,
@@ -224,7 +233,13 @@ async fn apply(broker: &Broker, session: &Session, command: InvitationCommand) -
         InvitationCommand::Withdraw { organisation } => {
             let org =
                 OrgId::new(&organisation).map_err(|error| InvitationError::InvalidOrganisation(organisation, error))?;
-            withdraw(broker, &org)
+            let issuer = broker.ledgers.organisation().waiting_terms().get(&org).map(|terms| terms.code.node);
+            // The terms of a code of this node end with that code, even if the organisation's ledger does not answer.
+            let elsewhere = issuer.filter(|node| *node != broker.ledgers.node);
+            let withdrawn = withdraw(broker, &org);
+            let Some(node) = elsewhere else { return withdrawn };
+            terms::cancel(&broker.ledgers, &org, |_| true).await?;
+            Err(InvitationError::IssuedElsewhere(org, node))
         }
     }
 }
@@ -251,8 +266,13 @@ fn issue(broker: &Broker, invitation: Invitation, signature: Option<Signature>) 
         }
         remarks.push(what_it_will_see(broker, &invitation));
     }
+    let had_terms = terms::waiting(&broker.ledgers, &broker.invitations).contains_key(&org);
     let has_replaced = make_valid(broker, invitation, signature.is_some())?;
     remarks.extend(has_replaced.then(|| format!("The earlier code for {org} is withdrawn.")));
+    remarks.extend(had_terms.then(|| {
+        "The grants, budget and feeds from `waybill apply` belong to the earlier code: APPLY THE FILE AGAIN to give them to this one."
+            .to_owned()
+    }));
     Ok(remarks.join("\n"))
 }
 

@@ -15,6 +15,7 @@ pub mod alerts;
 pub mod audit;
 pub mod backups;
 pub mod cards;
+pub mod clerks;
 pub mod contracts;
 pub mod declaration;
 pub mod delivery;

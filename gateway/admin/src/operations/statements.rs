@@ -8,10 +8,11 @@ use crate::dispatch::query::pairs;
 use crate::dispatch::{Call, Encoded, Request};
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
+use axum::http::StatusCode;
 use bytes::Bytes;
 use futures_util::{TryStreamExt, stream};
 use std::collections::BTreeMap;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::time::Instant;
 use waybill_broker::access::Session;
 use waybill_broker::broker::Broker;
@@ -25,7 +26,7 @@ use waybill_ledger::state_machine::Topic;
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::batch::read_for_page;
 use waybill_receipts::statement;
-use waybill_receipts::statement::{GENESIS_FILE, Local, Month, Query};
+use waybill_receipts::statement::{Files, GENESIS_FILE, Local, Month, Query};
 use waybill_tasks::{block_on, spawn_blocking};
 use waybill_types::content::Record;
 use waybill_types::{LedgerId, Offset, OrgId};
@@ -52,36 +53,48 @@ impl Request for ExportStatement {
 
 pub(super) async fn send(call: Call) -> Reply {
     let query = query(call.ledgers(), call.query())?;
-    let busy =
-        |_| Refused(axum::http::StatusCode::SERVICE_UNAVAILABLE, "the node is busy with other statements".into());
-    let turn = RUNNING.try_acquire().map_err(busy)?;
-    let node = call.ledgers().consensus.clone();
-    let signed = call.broker.signed_genesis.clone();
+    let turn = StatementTurn::take()?;
     let broker = call.broker.clone();
     let session = call.session.clone();
     let (sender, mut pieces) = mpsc::channel(1);
     spawn_blocking("http-request", move || {
-        let _turn = turn;
         let mut send = |name: &str, bytes: Vec<u8>| -> Result<(), SourceError> {
             let length = |part: &[u8]| (part.len() as u32).to_be_bytes();
             let piece = [&length(name.as_bytes()), name.as_bytes(), &length(&bytes), &bytes].concat();
             block_on(sender.send(Ok(Bytes::from(piece)))).map_err(|_| "the client disconnected".into())
         };
-        let local_of = |ledger| Local {
-            replica: node.replica(ledger).map(|replica| replica.reader.clone()),
-            is_behind: node.lacks_stranded_blocks(ledger),
-        };
-        let manifests = |topic: &Topic, offsets: &[Offset]| block_on(own_manifests(&broker, &session, topic, offsets));
-        let written = genesis_file(node.global(), &signed)
-            .and_then(|genesis| send(GENESIS_FILE, genesis.into()))
-            .and_then(|()| statement::write(node.global(), &query, &local_of, &manifests, &mut send));
-        if let Err(error) = written {
+        if let Err(error) = turn.write(&broker, &session, &query, &mut send) {
             let _ = block_on(sender.send(Err(error)));
         }
     });
     let pieces = stream::poll_fn(move |context| pieces.poll_recv(context));
     let pieces = pieces.inspect_err(|error| tracing::warn!(%error, "aborted a statement"));
     typed("application/octet-stream", Body::from_stream(pieces))
+}
+
+/// The permission to write one statement now.
+pub struct StatementTurn {
+    _permit: SemaphorePermit<'static>,
+}
+
+impl StatementTurn {
+    /// Takes a turn, unless the node is busy with other statements.
+    pub fn take() -> Result<Self, Refused> {
+        let busy = |_| Refused(StatusCode::SERVICE_UNAVAILABLE, "the node is busy with other statements".into());
+        Ok(StatementTurn { _permit: RUNNING.try_acquire().map_err(busy)? })
+    }
+
+    /// Writes a statement's files. It blocks, and the caller must have checked that the user may see what the query covers.
+    pub fn write(self, broker: &Broker, session: &Session, query: &Query, files: Files<'_>) -> Result<(), SourceError> {
+        let node = &broker.ledgers.consensus;
+        let local_of = |ledger| Local {
+            replica: node.replica(ledger).map(|replica| replica.reader.clone()),
+            is_behind: node.lacks_stranded_blocks(ledger),
+        };
+        let manifests = |topic: &Topic, offsets: &[Offset]| block_on(own_manifests(broker, session, topic, offsets));
+        files(GENESIS_FILE, genesis_file(node.global(), &broker.signed_genesis)?.into())?;
+        statement::write(node.global(), query, &local_of, &manifests, files)
+    }
 }
 
 /// Reads the manifests at these offsets from our own copies. A file's name is content, so the HTTP port shows none, and
@@ -143,5 +156,5 @@ fn query(ledgers: &Ledgers, query: &str) -> Result<Query, Refused> {
     }
     let known = ledgers.system().roster().organisations_ever().find(|org| org.as_str() == partner).cloned();
     let partner = known.ok_or_else(|| Refused::bad_request(format!("{partner} has never been in the network")))?;
-    Ok(Query { org: ledgers.org.clone(), partner, month, now_ms: ledgers.now_ms() })
+    Ok(Query { org: ledgers.org.clone(), partner, month, now_ms: ledgers.now_ms(), restriction: None })
 }

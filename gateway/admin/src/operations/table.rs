@@ -29,8 +29,8 @@
 
 use super::network::{hiding, member_limits, proposals, rivals, rules, takeovers, unpulled};
 use super::{
-    access, acls, alerts, audit, backups, cards, contracts, declaration, delivery, detector, erasures, events, feeds,
-    files, groups, health, holds, invitations, keys, losses, metrics, network, partners, passwords, quarantine,
+    access, acls, alerts, audit, backups, cards, clerks, contracts, declaration, delivery, detector, erasures, events,
+    feeds, files, groups, health, holds, invitations, keys, losses, metrics, network, partners, passwords, quarantine,
     receipts, records, recovery, search, statements, topics,
 };
 use crate::dispatch::Needs::{
@@ -138,7 +138,9 @@ table! {
     access::ListPermissions => get("/v1/permissions", Cluster).and_at("/v1/permissions/{topic}"),
         raw(access::listing::permissions);
     access::ListAccess => get("/v1/access", Cluster), raw(access::listing::tell);
-    access::AccessChange => post("/v1/access", Grants), command;
+    access::AccessChange => post("/v1/access", Grants).logging(&["topic create"]), command;
+    access::PreviewSharing => get("/v1/requests/{organisation}/{topic}", SuperUser("share a topic")),
+        json(access::unoffered::tell);
     holds::ListHolds => get("/v1/partner-holds", Topics).awaiting(Evidence), raw(holds::tell);
     holds::HoldCommand => post("/v1/partner-holds", Grants), command;
     partners::ListPartners => get("/v1/partners", Cluster), json(partners::list);
@@ -150,6 +152,7 @@ table! {
     declaration::ShowDeclaration => get("/v1/declaration", APPLY), json(declaration::state::show);
     declaration::Step => post("/v1/declaration", APPLY).logging(&["acl create", "acl delete"]),
         raw(declaration::steps::take);
+    declaration::terms::ChangeTerms => part_of::<declaration::Step>();
     declaration::steps::SetQuota => part_of::<declaration::Step>();
 
     // Contracts, and the batches that they quarantine.
@@ -208,6 +211,9 @@ table! {
         question(keys::revoke);
     passwords::SetPassword => as_user("/v1/passwords", AsKafka("AlterUserScramCredentials", &[OnCluster(Alter)]))
         .logging(&["user set-password", "user delete-password"]), question(passwords::set);
+    clerks::List => as_user("/v1/clerks/list", ByHandler(&[OnCluster(Describe)])), question(clerks::list);
+    clerks::SetClerk => as_user("/v1/clerks/set", ByHandler(&[OnCluster(Alter)]))
+        .logging(&["user set-password", "user delete-password"]), question(clerks::set);
     // An ACL for a partner is a grant, and also needs what `Grants` stands for.
     acls::Create => on_page(AsKafka("CreateAcls", &[OnCluster(Alter)])).logging(&["acl create"]);
     acls::Delete => on_page(AsKafka("DeleteAcls", &[OnCluster(Alter)])).logging(&["acl delete"]);

@@ -1,11 +1,15 @@
 //! This module evaluates the organisation's ACLs for one user at one host.
+//!
+//! For a [clerk](super::clerks), the role takes the place of the ACLs that allow. Those that deny still apply.
 
-use super::Gate;
+use super::{Gate, clerks};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use waybill_auth::Principal;
 use waybill_ledger::organisation::{AclOperation, Actor, ResourceKind, Verdict};
 use waybill_node::names::NamedTopic;
+use waybill_types::{OrgId, TopicId};
 
 /// The ACLs as they apply to one user at one host.
 #[derive(Clone)]
@@ -35,25 +39,39 @@ impl Acls {
         self.is_super_user
     }
 
+    /// Returns the user's partners, or `None` if the user is not a clerk. A super user never is.
+    pub(super) fn partners_of_clerk(&self) -> Option<Arc<BTreeSet<OrgId>>> {
+        let user = self.principal.strip_prefix("User:").filter(|_| !self.is_super_user)?;
+        self.gate.ledgers.organisation().partners_of_clerk(user)
+    }
+
     pub(super) fn actor(&self) -> Actor<'_> {
         Actor { principal: &self.principal, host: &self.host }
     }
 
     /// Whether the organisation's ACLs let the user do this.
     pub(super) fn may(&self, operation: AclOperation, resource: ResourceKind, name: &str) -> bool {
-        self.may_as(operation, resource, std::iter::once(name))
+        self.may_as(operation, resource, std::iter::once(name), None)
     }
 
-    /// Like `may`, for a resource with several names. A denial under any name wins.
+    /// Like `may`, for a resource with several names. A denial under any name wins. `topic` is the topic that the
+    /// names mean, if there is one.
     pub(super) fn may_as<'a>(
         &self,
         operation: AclOperation,
         resource: ResourceKind,
         names: impl Iterator<Item = &'a str>,
+        topic: Option<TopicId>,
     ) -> bool {
-        let organisation = self.gate.ledgers.organisation();
-        let verdicts = names.map(|name| organisation.decide(&self.actor(), operation, resource, name));
-        self.is_super_user() || allow(verdicts, self.gate.permissions.allow_without_acl)
+        let ledgers = &self.gate.ledgers;
+        let mut verdicts = names.map(|name| ledgers.organisation().decide(&self.actor(), operation, resource, name));
+        match self.partners_of_clerk() {
+            Some(partners) => {
+                topic.is_some_and(|topic| clerks::may_use(ledgers, &partners, operation, topic))
+                    && verdicts.all(|verdict| verdict != Verdict::Denied)
+            }
+            None => self.is_super_user() || allow(verdicts, self.gate.permissions.allow_without_acl),
+        }
     }
 
     /// Like `may`, for a topic under all its names.
@@ -63,7 +81,7 @@ impl Acls {
         let plain = &topic.topic.name;
         let organisation = self.gate.ledgers.organisation();
         let denied = || organisation.decide(&self.actor(), operation, ResourceKind::Topic, plain) == Verdict::Denied;
-        self.may_as(operation, ResourceKind::Topic, topic.acl_names())
+        self.may_as(operation, ResourceKind::Topic, topic.acl_names(), Some(topic.topic.id))
             && (topic.known_as == *plain || self.is_super_user() || !denied())
     }
 }

@@ -6,7 +6,7 @@
 //! | question | who decides |
 //! |---|---|
 //! | which topic is meant | [`waybill_node::names`] |
-//! | what may this user do | the organisation's ACLs, as in Kafka ([`Permissions`] has the defaults) |
+//! | what may this user do | the organisation's ACLs, as in Kafka ([`Permissions`] has the defaults), or the role of a clerk |
 //! | what may this organisation do with a partner's topic | the owner's grants on the system ledger |
 //!
 //! Each batch is checked again when it is served, against its partition's own configuration.
@@ -15,6 +15,7 @@
 //! they only decide what a listing shows.
 
 mod acls;
+mod clerks;
 mod operating;
 pub mod rules;
 mod stopped;
@@ -22,6 +23,7 @@ mod trail;
 mod typed_names;
 
 pub use acls::Acls;
+pub use clerks::Parties;
 pub use operating::EvidenceTopic;
 pub use stopped::StoppedReaders;
 pub use trail::Login;
@@ -31,6 +33,7 @@ use crate::session::Context;
 use dashmap::DashMap;
 use kafka_protocol::messages::{GroupId, TransactionalId};
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -47,8 +50,8 @@ use waybill_node::names::{NamedTopic, Names, Naming, QUOTED_MAX, UnresolvedName,
 use waybill_node::policy::{self, NewTopic};
 use waybill_observe::detector::{Detection, Signal};
 use waybill_protocol::error::{Failure, Refusal};
-use waybill_types::TopicId;
 use waybill_types::access::PartnerOperation;
+use waybill_types::{OrgId, TopicId};
 
 /// Kafka's name for the cluster in ACLs.
 pub const CLUSTER: &str = "kafka-cluster";
@@ -185,6 +188,11 @@ impl Session {
     /// Whether the user may do everything.
     pub fn is_super_user(&self) -> bool {
         self.acls.is_super_user()
+    }
+
+    /// Returns the user's partners, or `None` if the user is not a clerk.
+    pub fn partners_of_clerk(&self) -> Option<Arc<BTreeSet<OrgId>>> {
+        self.acls.partners_of_clerk()
     }
 
     /// Whether the client may unbind a name whose partner topic is deleted or no longer shared.
@@ -419,6 +427,7 @@ impl Session {
         let organisation = self.gate.ledgers.organisation();
         let may = self.acls.may(AclOperation::IdempotentWrite, ResourceKind::Cluster, CLUSTER)
             || self.acls.may(AclOperation::Write, ResourceKind::Topic, SOME_TOPIC)
+            || self.partners_of_clerk().is_some_and(|partners| !partners.is_empty())
             || organisation.allows_any(&self.acls.actor(), AclOperation::Write, ResourceKind::Topic);
         if may { Ok(()) } else { Err(self.denied(AclOperation::IdempotentWrite, ResourceKind::Cluster, CLUSTER)) }
     }
@@ -426,14 +435,13 @@ impl Session {
     /// Whether the client may change the organisation's ACLs.
     pub fn may_alter_rules(&self) -> Result<(), Failure> {
         // Without super users, no one could undo a rule that locks everyone out.
-        if self.gate.permissions.anyone_shares { Ok(()) } else { self.cluster(AclOperation::Alter) }
+        if self.shares_as_anyone() { Ok(()) } else { self.cluster(AclOperation::Alter) }
     }
 
     /// Checks that the client may change this user's credentials. Changing a super user's password would amount to
     /// being one.
     pub fn may_alter_user(&self, name: &str, is_first_free: bool) -> Result<(), Failure> {
-        let super_users = &self.gate.permissions.super_users;
-        let is_super_user = super_users.iter().any(|user| user.strip_prefix("User:") == Some(name));
+        let is_super_user = self.names_super_user(name);
         // The first password may be exempt, so that the operator who sets up the node can create it.
         let is_first_free = is_first_free && self.context.is_own_machine();
         let has_password = || self.gate.ledgers.organisation().users().iter().any(|(user, _)| user == name);
@@ -445,9 +453,18 @@ impl Session {
         Err(Failure::new(Refusal::ClusterDenied, reason))
     }
 
+    /// Whether the user with this name, which need not be the client, is a super user.
+    pub fn names_super_user(&self, name: &str) -> bool {
+        self.gate.permissions.super_users.iter().any(|user| user.strip_prefix("User:") == Some(name))
+    }
+
     /// What [`Self::may_change_grants`] decides, without counting a denial.
     pub fn may_share(&self) -> bool {
-        self.gate.permissions.anyone_shares || self.is_super_user()
+        self.shares_as_anyone() || self.is_super_user()
+    }
+
+    fn shares_as_anyone(&self) -> bool {
+        self.gate.permissions.anyone_shares && self.partners_of_clerk().is_none()
     }
 
     /// Only super users change what partners may do.
@@ -468,10 +485,8 @@ impl Session {
         let host = self.context.address.ip().to_canonical();
         let is_unnamed = self.trail.door == Door::Command && *principal == Principal::Anonymous;
         let remedy = if is_unnamed { ": log in with --command-config" } else { "" };
-        Failure::new(
-            refusal,
-            format!("{principal} from {host} may not {operation:?} {what}, by the organisation's ACLs{remedy}"),
-        )
+        let by = if self.partners_of_clerk().is_some() { "as a clerk" } else { "by the organisation's ACLs" };
+        Failure::new(refusal, format!("{principal} from {host} may not {operation:?} {what}, {by}{remedy}"))
     }
 
     fn count_denial(&self) {

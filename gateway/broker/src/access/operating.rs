@@ -92,11 +92,7 @@ impl Session {
     /// Checks that the user may describe the cluster and every topic, including deleted ones.
     pub fn every_topic(&self) -> Result<(), Failure> {
         self.cluster(AclOperation::Describe)?;
-        // The empty name appears in no ACL, so it stands for every topic that no ACL names.
-        let mut acls = self.gate.ledgers.organisation().acls();
-        acls.retain(|acl| acl.resource == ResourceKind::Topic);
-        let mut names = acls.iter().map(|acl| acl.name.as_str()).chain([""]);
-        if names.all(|name| self.may_see(ResourceKind::Topic, name)) {
+        if self.sees_every_topic() {
             return Ok(());
         }
         let failure = self.denied(AclOperation::Describe, ResourceKind::Topic, "*");
@@ -104,6 +100,14 @@ impl Session {
             failure.refusal,
             format!("this lists all topics, and {} may not Describe all", self.context.principal),
         ))
+    }
+
+    /// Whether the user may describe every topic, including deleted ones. A refusal does not count as a denial.
+    pub fn sees_every_topic(&self) -> bool {
+        // The empty name appears in no ACL, so it stands for every topic that no ACL names.
+        let mut acls = self.gate.ledgers.organisation().acls();
+        acls.retain(|acl| acl.resource == ResourceKind::Topic);
+        acls.iter().map(|acl| acl.name.as_str()).chain([""]).all(|name| self.may_see(ResourceKind::Topic, name))
     }
 
     /// Checks that the user may act for the whole organisation. `what` names the action, and follows "may not" in the
@@ -138,7 +142,7 @@ impl Session {
             Err(_) => {
                 let is_partners = topic.owner != self.gate.ledgers.org;
                 let names = [&*last].into_iter().chain(is_partners.then_some(&*qualified));
-                self.acls.may_as(operation, ResourceKind::Topic, names)
+                self.acls.may_as(operation, ResourceKind::Topic, names, Some(topic.id))
             }
         }
     }

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use waybill_ledger::organisation::{
     ACL_WILDCARD, Acl, AclOperation, AddressRange, AlterAcls, Answer, Command, PatternKind, ResourceKind,
 };
+use waybill_node::joining::terms;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::events_topic;
 use waybill_node::policy::reachability;
@@ -200,6 +201,14 @@ impl Session {
         own.chain(in_force.map(Rule::Partner)).collect()
     }
 
+    /// Returns the [rules](Self::rules), and the grants that wait for a partner to join. Whoever removes rules must also
+    /// find those, or the partner would get them later.
+    pub fn removable_rules(&self) -> BTreeSet<Rule> {
+        let mut rules = self.rules();
+        rules.extend(terms::waiting_grants(&self.gate.ledgers).into_iter().map(Rule::Partner));
+        rules
+    }
+
     /// Changes rules. Only super users change those for partners.
     pub async fn alter_rules(&self, removed: Vec<Rule>, added: Vec<Rule>, deadline: Instant) -> Result<(), Failure> {
         for (rules, action) in [(&removed, "delete"), (&added, "create")] {
@@ -226,6 +235,7 @@ impl Session {
             let reason = "a range of hosts needs rules 0.4: see `waybill network rules`";
             return Err(Failure::new(Refusal::UnsupportedVersion, reason));
         }
+        let removed_rules = cancel_waiting(ledgers, removed_rules).await?;
         if !removed_rules.is_empty() || !added_rules.is_empty() {
             added_rules.iter().filter(|rule| rule.allow).try_for_each(|rule| check_names(ledgers, rule))?;
             check_paths(ledgers, &removed_rules, &added_rules)?;
@@ -257,6 +267,20 @@ impl Session {
             _ => Err(Refusal::Internal.into()),
         }
     }
+}
+
+/// Cancels those of the grants that wait for a partner to join, and returns those that must be removed from the system
+/// ledger. That ledger must not learn the name of a partner that has only been invited.
+pub async fn cancel_waiting(ledgers: &Ledgers, mut grants: Vec<Grant>) -> Result<Vec<Grant>, Failure> {
+    let waiting = terms::waiting_grants(ledgers);
+    if !grants.iter().any(|grant| waiting.contains(grant)) {
+        return Ok(grants);
+    }
+    terms::cancel_grants(ledgers, &grants).await.map_err(|error| Failure::new(Refusal::RequestTimedOut, error))?;
+    // A grant may have taken effect just before it was cancelled.
+    let made = ledgers.system().after_queued().grants_of(&ledgers.org);
+    grants.retain(|grant| made.contains(grant) || !waiting.contains(grant));
+    Ok(grants)
 }
 
 /// The rules that `added` replaces: the same ones with another expiry, and all expired ones.

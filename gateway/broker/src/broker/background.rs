@@ -65,6 +65,10 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
         it.health.serves_reads().await;
         waybill_node::acceptance::run(&it.naming, &it.invitations, it.settings.inviter.as_ref()).await
     });
+    tasks.restarting("terms", broker.clone(), |it| async move {
+        it.health.serves_reads().await;
+        waybill_node::joining::run_terms(&it.ledgers, &it.invitations).await
+    });
     tasks.restarting("access-keys", broker.access_keys.clone(), |keys| keys.run());
     tasks.restarting("audit-log", broker.audit.clone(), |audit| audit.run());
     tasks.restarting_job("provider-keys", broker.logins.clone(), |logins| logins.run());
@@ -103,7 +107,9 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     });
     tasks.restarting("backup-results", broker.backups.results.clone(), |results| results.run());
     tasks.restarting("holds", ledgers.clone(), holds::run);
-    tasks.restarting("feeds", broker.clone(), |it| waybill_node::feeds::run(it.ledgers.clone(), it.health.clone()));
+    tasks.restarting("feeds", broker.clone(), |it| {
+        waybill_node::feeds::run(it.ledgers.clone(), it.health.clone(), it.exchange.uses.clone())
+    });
     tasks.restarting("last-seen", (broker.last_seen.clone(), node()), |(seen, node)| seen.run(node));
     tasks.restarting("budgets", ledgers.clone(), budgets::run);
     tasks.restarting("used-topics", (broker.exchange.uses.clone(), node()), |(uses, node)| uses.run(node));

@@ -155,7 +155,7 @@ pub async fn read(
         let first = kept.first().filter(|first| batches.is_empty() && !is_unwanted(first));
         let mut wait = first.map(|first| ConsumerWait::begin(&exchange.ledgers, first));
         let mut payloads = payloads(exchange, partition, &kept, deadline).await?;
-        if feeds::has_sender_header(&exchange.ledgers, partition.topic.id) {
+        if feeds::FeedTopic::from(&partition.topic).has_sender_header(&exchange.ledgers) {
             Box::pin(name_senders(exchange, &kept, &mut payloads)).await;
         }
         if let Some(wait) = wait.take_if(|_| payloads.first().is_some_and(Result::is_ok)) {

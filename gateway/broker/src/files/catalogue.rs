@@ -72,7 +72,7 @@ pub(super) struct Version {
 pub(super) struct Named {
     pub name: Arc<str>,
     pub etag: Box<str>,
-    size: u64,
+    pub size: u64,
 }
 
 /// The versions of one name.
@@ -138,6 +138,11 @@ impl Catalogue {
     /// Returns all versions, sorted by their first offsets.
     pub fn versions(&self) -> impl ExactSizeIterator<Item = &Version> {
         self.versions.values().map(|version| &**version)
+    }
+
+    /// Returns the versions whose first offsets are lower than this one, from the highest down.
+    pub fn versions_before(&self, file: Offset) -> impl Iterator<Item = &Version> {
+        self.versions.range(..file).rev().map(|(_, version)| &**version)
     }
 
     /// Returns the versions that have this name, oldest first.

@@ -45,7 +45,7 @@ pub(super) async fn report(log: &FileTopicState, connector: &Connector, naming: 
 /// Says which readers lack a file, or returns `None` if there is nothing to report. On a lazy topic, a reader that has
 /// not read the file does not count, because readers there pull only what they want.
 fn lack(log: &FileTopicState, partition: &Partition, manifest: &BatchEntry) -> Result<Option<String>, FileError> {
-    let deliveries = delivery::deliveries(log, partition, manifest.base_offset, &manifest.sender)?;
+    let deliveries = delivery::deliveries(log.ledgers(), partition, manifest.base_offset, &manifest.sender)?;
     if deliveries.is_empty() {
         let is_from_source = manifest.send.piece.as_ref().is_some_and(|piece| piece.kind.is_in_place());
         return Ok(is_from_source.then(|| "no partner may read the topic".into()));

@@ -62,7 +62,7 @@ impl File {
     /// Returns the delivery state at each organisation, other than the sender, that the file is meant for or that
     /// signed for it while it was a reader.
     pub fn deliveries(&self) -> Result<BTreeMap<OrgId, Delivery>, FileError> {
-        deliveries(&self.topic.log, &self.topic.log.partition()?, self.entry.base_offset, &self.entry.sender)
+        deliveries(self.topic.log.ledgers(), &self.topic.log.partition()?, self.entry.base_offset, &self.entry.sender)
     }
 
     /// Streams the bytes in a range, which is cut off at the end of the file. The user needs `Read`.

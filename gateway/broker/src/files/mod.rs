@@ -12,6 +12,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `topic` | authorisation; finding and listing files |
+//! | `shelf` | listing the newest files without pulling or signing |
 //! | `writer`, `upload`, `commit` | cutting bytes into chunks; parts, resuming, and the manifest |
 //! | `file`, `delivery` | reading a file; which readers it is meant for, and which have it |
 //! | `versions`, `activity` | earlier versions; the state of each name at sources, on the ledger and at sinks |
@@ -45,6 +46,7 @@ mod log;
 mod own_content;
 mod removal;
 mod rewriting;
+mod shelf;
 mod siblings;
 mod sinks;
 mod sources;
@@ -58,13 +60,14 @@ pub use activity::{Activity, Step};
 pub use backlog::Backlog;
 pub use catalogue::{FILES_MAX, Listed, Listing, Page};
 pub use commit::{Prepared, Submitted};
-pub use delivery::Delivery;
+pub use delivery::{Delivery, Outlook, deliveries_of_record};
 pub use error::FileError;
 pub use file::{Content, File};
 pub use folders::{Event, SinkView, SourceView, Stage};
 pub use layout::{Description, PARTS_MAX, Part};
 pub use own_content::OwnContent;
 pub use removal::Erased;
+pub use shelf::{Newest, Selection, Shelf, Shelved};
 pub use topic::{Condition, FileTopic};
 pub use upload::{Commit, Upload};
 pub use versions::{Search, Versions};

@@ -32,7 +32,7 @@ impl FileTopic {
     /// Whether any reader has signed for a file. If its original is gone after that, it is not expected back.
     pub fn has_reached_a_reader(&self, manifest: &BatchEntry) -> bool {
         let Ok(partition) = self.log.partition() else { return false };
-        delivery::deliveries(&self.log, &partition, manifest.base_offset, &manifest.sender)
+        delivery::deliveries(self.log.ledgers(), &partition, manifest.base_offset, &manifest.sender)
             .or_log("the file's original is still expected back")
             .is_some_and(|all| all.values().any(|delivery| matches!(delivery, Delivery::Checked(_))))
     }

@@ -2,7 +2,7 @@
 //! only sends lacks that permission.
 
 use super::layout::Note;
-use super::{Delivery, FileError, FileTopic, delivery};
+use super::{Delivery, FileError, FileTopic, Outlook, delivery};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use waybill_ledger::state_machine::Unaccepted;
@@ -32,10 +32,9 @@ impl FileTopic {
         }
     }
 
-    /// The readers that have declined the topic, and so hold up the organisation's new files.
-    pub fn decliners(&self) -> Result<Vec<OrgId>, FileError> {
-        let recipients = delivery::recipients(&self.log, &self.log.partition()?, self.log.org()).into_iter();
-        Ok(recipients.filter(|(_, delivery)| *delivery == Delivery::Declined).map(|(org, _)| org).collect())
+    /// Returns who would get a file that the organisation sent now.
+    pub fn outlook(&self) -> Result<Outlook, FileError> {
+        Ok(Outlook::of(self.log.ledgers(), &self.log.partition()?))
     }
 
     /// Whether every reader has signed for one of our files, and at least one can be expected to still have it. A
@@ -56,6 +55,6 @@ impl FileTopic {
 
     /// Who has the organisation's file whose manifest is at this offset. Reads no payload.
     pub fn deliveries_of_own(&self, manifest: Offset) -> Result<BTreeMap<OrgId, Delivery>, FileError> {
-        delivery::deliveries(&self.log, &self.log.partition()?, manifest, self.log.org())
+        delivery::deliveries(self.log.ledgers(), &self.log.partition()?, manifest, self.log.org())
     }
 }

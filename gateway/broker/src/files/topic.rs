@@ -149,7 +149,7 @@ impl FileTopic {
 
     /// Who has a file of a listing. See [`File::deliveries`].
     pub fn deliveries(&self, listed: &Listed) -> Result<BTreeMap<OrgId, Delivery>, FileError> {
-        delivery::deliveries(&self.log, &self.allow(PartnerOperation::Read)?, listed.offset, &listed.sender)
+        delivery::deliveries(self.log.ledgers(), &self.allow(PartnerOperation::Read)?, listed.offset, &listed.sender)
     }
 
     /// The file that a name stands for. Needs `Read`.

@@ -121,7 +121,8 @@ async fn drop_superseded(
         refused.extend(history.refused.iter().map(|version| version.file));
         let successors = history.replaced.iter().skip(1).chain([&current]);
         for (version, _) in history.replaced.iter().zip(successors).take_while(|(_, next)| next.time_ms <= old_ms) {
-            let mut deliveries = delivery::deliveries(log, partition, version.manifest, &version.sender)?.into_iter();
+            let mut deliveries =
+                delivery::deliveries(log.ledgers(), partition, version.manifest, &version.sender)?.into_iter();
             if !deliveries.any(|(_, delivery)| matches!(delivery, Delivery::Due | Delivery::Unanswered)) {
                 replaced.push(version.file);
             }

@@ -9,6 +9,7 @@ mod criteria;
 mod log;
 mod matcher;
 mod matches;
+mod newest;
 mod progress;
 mod scan;
 mod single;
@@ -17,6 +18,7 @@ pub use contents::InFile;
 pub use criteria::{Criteria, Data, KeyComparison};
 pub use matcher::{Matcher, Verdict};
 pub use matches::{Found, Legible, Matched, Reach};
+pub use newest::{NewestRecords, Recent, newest_records};
 pub use progress::{Omission, Omitted, Progress};
 pub use single::record_at;
 

@@ -23,7 +23,7 @@ const KEY_BYTES_MAX: usize = 1024;
 const ABOUT_CHECKSUMS: [&str; 4] = ["InvalidArgument", "NotImplemented", "InvalidRequest", "MissingContentMD5"];
 
 /// A bucket's client, and a prefix.
-#[derive(derive_more::Debug, derive_more::Display)]
+#[derive(Clone, derive_more::Debug, derive_more::Display)]
 #[display("{name}/{prefix}")]
 #[debug("{self}")]
 pub struct Bucket {
@@ -34,7 +34,7 @@ pub struct Bucket {
     /// The client for uploads in a single request.
     uploader: Arc<dyn ObjectStore>,
     prefix: Path,
-    requests: Semaphore,
+    requests: Arc<Semaphore>,
 }
 
 impl Bucket {
@@ -43,7 +43,12 @@ impl Bucket {
         let address = BucketAddress::new(address, environment)?;
         let (store, prefix) = address.connect_for_files()?;
         let uploader = address.connect_for_whole_files()?;
-        Ok(Bucket { name, address, store, uploader, prefix, requests: Semaphore::new(REQUESTS_MAX) })
+        Ok(Bucket { name, address, store, uploader, prefix, requests: Arc::new(Semaphore::new(REQUESTS_MAX)) })
+    }
+
+    /// Returns a longer prefix, which shares this one's connections.
+    pub(super) fn child(&self, name: &str) -> Self {
+        Bucket { prefix: self.prefix.clone().join(name), ..self.clone() }
     }
 
     pub(super) fn contains(&self, other: &Bucket) -> bool {

@@ -118,6 +118,14 @@ impl Medium {
         Medium::Folder(Folder::new(path).into())
     }
 
+    /// Returns a folder or prefix directly within this one. `name` must be a plain name.
+    pub(crate) fn child(&self, name: &str) -> Self {
+        match self {
+            Medium::Folder(folder) => Medium::folder(&folder.path.join(name)),
+            Medium::Bucket(bucket) => Medium::Bucket(bucket.child(name).into()),
+        }
+    }
+
     /// A folder's absolute path.
     pub fn path(&self) -> Option<&Path> {
         match self {

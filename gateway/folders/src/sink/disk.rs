@@ -2,6 +2,7 @@
 //! of a disk that is not mounted.
 
 use super::names::Occupant;
+use super::pattern::OfPattern;
 use crate::medium::folder::Folder;
 use crate::medium::{Stamp, unless_absent};
 use crate::mounts;
@@ -27,6 +28,7 @@ pub(super) struct Disk {
     mount: Option<PathBuf>,
     temporary_dir: Option<PathBuf>,
     pub permissions: Permissions,
+    of_pattern: Option<OfPattern>,
     /// The folder's nearest mount point at the last check. It is kept only in memory, because containers and service
     /// managers change their bind mounts between starts. The state stores only where a file system begins.
     last_mount: Mutex<Option<PathBuf>>,
@@ -40,9 +42,22 @@ pub(super) struct Opened {
 }
 
 impl Disk {
-    pub fn new(folder: Arc<Folder>, settings: &SinkSettings) -> Self {
+    pub fn new(folder: Arc<Folder>, settings: &SinkSettings, of_pattern: Option<OfPattern>) -> Self {
         let SinkSettings { mount, temporary_dir, permissions, .. } = settings.clone();
-        Disk { folder, mount, temporary_dir, permissions, last_mount: Mutex::default() }
+        Disk { folder, mount, temporary_dir, permissions, of_pattern, last_mount: Mutex::default() }
+    }
+
+    /// Does work in the folder on another thread. The sinks of a pattern share a limited number of those.
+    async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let turn = match &self.of_pattern {
+            Some(of_pattern) => Some(of_pattern.threads.clone().acquire_owned().await),
+            None => None,
+        };
+        blocking(move || {
+            let _turn = turn;
+            work()
+        })
+        .await
     }
 
     pub fn temporary_dir(&self) -> &Path {
@@ -53,14 +68,14 @@ impl Disk {
     pub async fn open(self: &Arc<Self>, state: &Arc<State>) -> io::Result<Opened> {
         let disk = self.clone();
         let state = state.clone();
-        blocking(move || disk.open_now(&state)).await
+        self.blocking(move || disk.open_now(&state)).await
     }
 
     /// Returns the folder in which the last session kept its temporary files, and that folder's entries.
     pub async fn list_last_temporary_dir(self: &Arc<Self>, state: &Arc<State>) -> io::Result<(Root, Vec<String>)> {
         let disk = self.clone();
         let state = state.clone();
-        blocking(move || disk.list_last_now(disk.open_now(&state)?, &state)).await
+        self.blocking(move || disk.list_last_now(disk.open_now(&state)?, &state)).await
     }
 
     pub async fn occupants(
@@ -71,7 +86,7 @@ impl Disk {
     ) -> io::Result<Vec<Occupant>> {
         let disk = self.clone();
         let state = state.clone();
-        let looking = blocking(move || {
+        let looking = self.blocking(move || {
             let root = disk.open_now(&state)?.root;
             let look = |name: &String| {
                 if is_partner && is_dot_file_at_home(&disk.folder, name) {
@@ -102,6 +117,8 @@ impl Disk {
 
     fn open_now(&self, state: &State) -> io::Result<Opened> {
         self.check_mounts(state)?;
+        // A pattern's own folder needs the configured mode and group too, or the partners' folders would be out of reach.
+        self.of_pattern.iter().flat_map(|it| &it.parent).try_for_each(|parent| self.create(parent).map(drop))?;
         let root = self.create(&self.folder.path)?;
         let temporary = self.temporary_dir.as_ref().map_or(Ok(root.clone()), |dir| self.create(dir))?;
         // Check again, since the disk may have been unmounted just now.
@@ -207,6 +224,7 @@ mod tests {
             mount: Some(mount.clone()),
             temporary_dir: Some(share.join("temp")),
             permissions: Permissions::default(),
+            of_pattern: None,
             last_mount: Mutex::default(),
         };
         let state = State::open(&dir.path().join("state")).unwrap();

@@ -6,6 +6,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `pattern` | one sink for each partner that shares a topic of the same name |
 //! | `began` | which files a new sink takes |
 //! | `branches` | going back after the node has left a branch of the topic |
 //! | `unwritten` | the files that are not written yet |
@@ -26,9 +27,12 @@ mod gone;
 mod group;
 mod names;
 mod order;
+mod pattern;
 mod permissions;
 mod unwritten;
 mod upkeep;
+
+pub(crate) use pattern::Pattern;
 
 use crate::medium::Medium;
 use crate::medium::bucket::Bucket;
@@ -38,6 +42,7 @@ use crate::state::{Key, Row};
 use began::Began;
 use disk::Disk;
 use parking_lot::Mutex;
+use pattern::OfPattern;
 use std::collections::{BTreeMap, HashSet};
 use std::convert::Infallible;
 use std::io;
@@ -97,13 +102,19 @@ codec_struct!(Pending { sender, is_written });
 /// Runs a sink, and starts a new session after each failure. Never returns.
 pub(crate) async fn run(broker: Arc<Broker>, settings: SinkSettings) {
     let status = Status::new(broker, Check::SinkPaused, &settings.topic, &settings.medium);
-    status.watching(&settings.medium, run_sessions(&status, &settings)).await
+    let configured_ms = status.broker.ledgers.now_ms();
+    status.watching(&settings.medium, run_sessions(&status, &settings, configured_ms, None)).await
 }
 
-async fn run_sessions(status: &Arc<Status>, settings: &SinkSettings) {
-    let configured_ms = status.broker.ledgers.now_ms();
+async fn run_sessions(
+    status: &Arc<Status>,
+    settings: &SinkSettings,
+    configured_ms: u64,
+    of_pattern: Option<OfPattern>,
+) {
+    let partner = of_pattern.as_ref().map(|it| it.partner.clone());
     let target = match &settings.medium {
-        Medium::Folder(folder) => Target::Disk(Arc::new(Disk::new(folder.clone(), settings))),
+        Medium::Folder(folder) => Target::Disk(Arc::new(Disk::new(folder.clone(), settings, of_pattern))),
         Medium::Bucket(bucket) => Target::Bucket(bucket.clone()),
     };
     // Wait until the node serves reads. Before that, it may not know that a file was erased.
@@ -111,7 +122,7 @@ async fn run_sessions(status: &Arc<Status>, settings: &SinkSettings) {
     let mut system = status.broker.ledgers.consensus.system_changed();
     loop {
         system.mark_unchanged();
-        let failure = match Sink::open(status, settings, target.clone(), configured_ms).await {
+        let failure = match Sink::open(status, settings, target.clone(), configured_ms, partner.as_ref()).await {
             Ok(sink) => sink.run_session().await,
             Err(failure) => failure,
         };
@@ -132,9 +143,13 @@ impl Sink {
         settings: &SinkSettings,
         target: Target,
         configured_ms: u64,
+        partner: Option<&OrgId>,
     ) -> Result<Arc<Self>, Failure> {
         let topic = status.broker.files.open(None, &settings.topic).await?.for_sink();
         let owner = status.broker.ledgers.system().topic(topic.ledger().topic).map(|topic| topic.owner.clone());
+        if let Some(partner) = partner.filter(|partner| owner.as_ref().is_some_and(|owner| owner != *partner)) {
+            return Err(FileError::Unavailable(format!("a topic of your own hides the topic of {partner}")).into());
+        }
         // This empty lookup fails unless the organisation may read the topic.
         topic.files_at(&[]).await?;
         let session = status.begin(topic, &format!("sink-{}", hex::encode(&settings.path_hash()))).await?;

@@ -118,7 +118,7 @@ async fn run_session(status: &Arc<Status>, origin: &Arc<Origin>, jobs: &Tasks) -
         failed = source.run_asides() => failed,
         failed = source.run_tasks(jobs) => failed,
         failed = source.run_deliveries() => failed,
-        failed = source.run_declines() => failed,
+        failed = source.run_readers() => failed,
         failed = source.run_syncs() => failed,
     }
 }

@@ -14,13 +14,17 @@ use waybill_ledger::findings::Check;
 use waybill_ledger::partition::BatchEntry;
 use waybill_tasks::tick;
 use waybill_types::files::DropReason;
-use waybill_types::{Height, Offset, OrgId};
+use waybill_types::{Height, Offset};
 
 /// How long to wait for a reader's signature. A reader has a file a moment before its signature is certified here.
 const SIGNED_WITHIN: Duration = Duration::from_secs(2);
 const SIGNED_POLL: Duration = Duration::from_millis(100);
 const DELIVERIES_EVERY: Duration = Duration::from_millis(500);
 const DELIVERIES_AT_ONCE: usize = 1024;
+const READERS_EVERY: Duration = Duration::from_secs(5);
+/// How long a topic may be without a reader before an alert. An operator usually shares it just after adding its source.
+const UNREAD_ALERT_AFTER: Duration = Duration::from_secs(15);
+const UNREAD_REPEAT_AFTER: Duration = Duration::from_secs(3600);
 
 impl Source {
     pub(super) async fn miss(&self, sent: Sent, is_certain: bool) -> Result<Outcome, Failure> {
@@ -94,21 +98,35 @@ impl Source {
         Ok(None)
     }
 
-    /// Raises an alert when a reader declines the topic, and at each start while that lasts. Ends it when none does.
-    pub(super) async fn run_declines(&self) -> Result<Infallible, Failure> {
-        let mut changes = self.session.status.broker.ledgers.consensus.system_changed();
+    /// Raises an alert when a reader declines the topic, or when no partner reads it, and at each start while that
+    /// lasts. Ends each alert when its cause has gone.
+    pub(super) async fn run_readers(&self) -> Result<Infallible, Failure> {
+        let status = &self.session.status;
+        let mut changes = status.broker.ledgers.consensus.system_changed();
         let mut known = Vec::new();
-        let mut _accepted;
+        let mut alert_at = None;
+        let mut _watches;
         loop {
-            let decliners = self.session.topic.decliners()?;
-            if decliners.iter().any(|org| !known.contains(org)) {
-                let names = Vec::from_iter(decliners.iter().map(OrgId::as_str)).join(", ");
-                self.session.status.alert(Check::SourceDeclined, &format!("declined by {names}"), None);
+            let outlook = self.session.topic.outlook()?;
+            if outlook.declined.iter().any(|org| !known.contains(org)) {
+                status.alert(Check::SourceDeclined, &format!("declined by {}", outlook.declined.join(", ")), None);
             }
-            _accepted = decliners.is_empty().then(|| self.session.status.watch(Check::SourceDeclined, |_| true));
-            known = decliners;
-            if changes.changed().await.is_err() {
-                return std::future::pending().await;
+            // A refusal has its own alert.
+            let unread =
+                outlook.why_nobody().filter(|_| !self.origin.settings.is_private && outlook.declined.is_empty());
+            let now = Instant::now();
+            alert_at = unread.as_ref().map(|_| alert_at.unwrap_or(now + UNREAD_ALERT_AFTER));
+            if let Some(why) = unread.as_ref().filter(|_| alert_at.is_some_and(|alert_at| alert_at <= now)) {
+                status.alert(Check::SourceUnread, why, None);
+                alert_at = Some(now + UNREAD_REPEAT_AFTER);
+            }
+            let ended = [(Check::SourceDeclined, outlook.declined.is_empty()), (Check::SourceUnread, unread.is_none())];
+            _watches = ended.map(|(check, has_ended)| has_ended.then(|| status.watch(check, |_| true)));
+            known = outlook.declined;
+            // A grant can also end by its time, which changes no ledger.
+            tokio::select! {
+                Ok(()) = changes.changed() => {}
+                () = tick(READERS_EVERY) => {}
             }
         }
     }

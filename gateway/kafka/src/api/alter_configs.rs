@@ -149,7 +149,7 @@ async fn alter(
             waybill_groups::settings::check(&mut settings, &topics.settings.groups).map_err(invalid)?
         }
         Configured::Broker(_) => check_for_broker(&settings)?,
-        Configured::Reading(_) => return Err(Refusal::InvalidRequest.into()),
+        Configured::Reading(_) | Configured::ReadingByName(_) => return Err(Refusal::InvalidRequest.into()),
     }
     if !ledgers.system().rules().know_consumer_groups() {
         return Err(Failure::new(

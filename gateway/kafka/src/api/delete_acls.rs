@@ -43,7 +43,7 @@ async fn delete(
     };
     session.may_alter_rules()?;
     filter.check()?;
-    let found: Vec<Rule> = session.rules().into_iter().filter(|rule| filter.finds(rule)).collect();
+    let found: Vec<Rule> = session.removable_rules().into_iter().filter(|rule| filter.finds(rule)).collect();
     if !found.is_empty() {
         session.alter_rules(found.clone(), Vec::new(), deadline).await?;
     }

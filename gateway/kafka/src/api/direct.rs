@@ -159,7 +159,7 @@ async fn dispatch(broker: &Broker, session: &Session, change: AdminChange) -> Re
         AdminChange::SetPassword(user, password) => set_password(broker, session, user, password).await,
         AdminChange::CreateAcl(acl) => alter_acls(session, Vec::new(), Rule::of(acl)?).await,
         AdminChange::DeleteAcl(acl) => {
-            let found = session.rules().into_iter().filter(|rule| rule.to_acl() == acl);
+            let found = session.removable_rules().into_iter().filter(|rule| rule.to_acl() == acl);
             alter_acls(session, found.collect(), Vec::new()).await
         }
     }

@@ -1,17 +1,20 @@
 //! Raises an alert when an expected batch has not arrived on a topic, and ends it when one has.
 //!
-//! Only the leader of the organisation ledger does this.
+//! A topic that has never come counts as one without batches. Only the leader of the organisation ledger does this.
 
-use super::{EXPECTS, Expecting, Schedule};
+use super::{EXPECTS, Expecting, FeedTopic, Schedule};
+use crate::budgets::Uses;
 use crate::health::Monitor;
 use crate::ledgers::Ledgers;
 use crate::own_batches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::Node;
 use waybill_ledger::evidence::SourceError;
 use waybill_ledger::findings::{Check, Finding, Subject, Watch};
+use waybill_ledger::full_name::FullName;
 use waybill_ledger::pages::PagesBackwards;
 use waybill_ledger::state_machine::Topic;
 use waybill_storage::hint::Hint;
@@ -24,11 +27,15 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 const REPEAT_AFTER_MS: u64 = 3_600_000;
 /// How many markers and gaps at the end of a partition are passed over.
 const SKIPPED_MAX: usize = 64;
+/// The evidence that names a topic which has not come, and so has no id.
+const TOPIC_NAME: &str = "topic name";
 
 /// An expectation, and what is known of its topic.
 struct Watched {
     /// The expectation as it is stored on the organisation ledger.
     text: String,
+    /// The topic's id, or `None` if the topic has not come.
+    topic: Option<TopicId>,
     expecting: Expecting,
     schedule: Schedule,
     /// The time of the newest batch. It is kept here too, since the ledger may be cut before the next check.
@@ -40,7 +47,7 @@ struct Watched {
 }
 
 /// Runs until the node stops.
-pub async fn run(ledgers: Ledgers, health: Monitor) {
+pub async fn run(ledgers: Ledgers, health: Monitor, uses: Arc<Uses>) {
     let mut all = BTreeMap::new();
     let mut _watch = None;
     loop {
@@ -52,7 +59,11 @@ pub async fn run(ledgers: Ledgers, health: Monitor) {
             _watch = None;
             continue;
         }
-        let stored = ledgers.organisation().readings(EXPECTS);
+        let stored =
+            FeedTopic::all(&ledgers).into_iter().filter_map(|feed| Some((feed.choice(&ledgers, EXPECTS)?, feed)));
+        let stored = Vec::from_iter(stored);
+        // Our nodes do not follow an unused topic that is beyond its owner's budget, so it would seem silent.
+        stored.iter().flat_map(|(_, feed)| &feed.topic).for_each(|topic| uses.note(&ledgers, topic));
         let looking = ledgers.clone();
         all = if stored.is_empty() {
             BTreeMap::new()
@@ -64,35 +75,51 @@ pub async fn run(ledgers: Ledgers, health: Monitor) {
 }
 
 /// Ends the alerts about the topics that are on time, or of which nothing is expected any more.
-fn watch(node: &Node, all: &BTreeMap<TopicId, Watched>) -> Watch {
-    let late = BTreeSet::from_iter(all.iter().filter(|(_, watched)| !watched.is_on_time).map(|(id, _)| *id));
-    node.findings().watch(&[Check::FeedSilent], move |finding| finding.topic.is_some_and(|id| !late.contains(&id)))
+fn watch(node: &Node, all: &BTreeMap<FullName, Watched>) -> Watch {
+    let late = || all.iter().filter(|(_, watched)| !watched.is_on_time);
+    let ids = BTreeSet::from_iter(late().filter_map(|(_, watched)| watched.topic));
+    let absent = BTreeSet::from_iter(late().filter(|(_, it)| it.topic.is_none()).map(|(name, _)| name.to_string()));
+    node.findings().watch(&[Check::FeedSilent], move |finding| match finding.topic {
+        Some(id) => !ids.contains(&id),
+        None => finding.value_of(TOPIC_NAME).is_some_and(|name| !absent.contains(name)),
+    })
 }
 
 fn look_at_all(
     ledgers: &Ledgers,
-    mut before: BTreeMap<TopicId, Watched>,
-    stored: Vec<(TopicId, String)>,
-) -> BTreeMap<TopicId, Watched> {
+    mut before: BTreeMap<FullName, Watched>,
+    stored: Vec<(String, FeedTopic)>,
+) -> BTreeMap<FullName, Watched> {
     let system = ledgers.system();
     let now_ms = ledgers.now_ms();
-    let look = |(id, text): (TopicId, String)| {
+    let look = |(text, feed): (String, FeedTopic)| {
         // Nothing is expected of an organisation that has left.
-        let topic = system.topic(id).filter(|topic| system.roster().part(&topic.owner).is_some())?;
-        let mut watched = before.remove(&id).filter(|it| it.text == text).or_else(|| Watched::new(text))?;
+        system.roster().part(&feed.name.owner)?;
+        let id = feed.topic.as_ref().map(|topic| topic.id);
+        let known = before.remove(&feed.name).filter(|it| it.text == text && it.topic == id);
+        let mut watched = known.or_else(|| Watched::new(text, id))?;
         if watched.look_at_ms <= now_ms {
-            watched.look(&ledgers.consensus, topic, now_ms);
+            watched.look(&ledgers.consensus, &feed, now_ms);
         }
-        Some((id, watched))
+        Some((feed.name, watched))
     };
     stored.into_iter().filter_map(look).collect()
 }
 
 impl Watched {
-    fn new(text: String) -> Option<Self> {
+    fn new(text: String, topic: Option<TopicId>) -> Option<Self> {
         let expecting: Expecting = serde_json::from_str(&text).ok()?;
         let schedule = expecting.expectation.schedule().ok()?;
-        Some(Watched { text, expecting, schedule, last_ms: None, look_at_ms: 0, raised_ms: None, is_on_time: false })
+        Some(Watched {
+            text,
+            topic,
+            expecting,
+            schedule,
+            last_ms: None,
+            look_at_ms: 0,
+            raised_ms: None,
+            is_on_time: false,
+        })
     }
 
     fn forget_verdict(&mut self) {
@@ -101,8 +128,9 @@ impl Watched {
         self.is_on_time = false;
     }
 
-    fn look(&mut self, node: &Node, topic: &Topic, now_ms: u64) {
-        let Some(last_ms) = last_batch_ms(node, topic).or_log("no partner is blamed for a silent feed") else { return };
+    fn look(&mut self, node: &Node, feed: &FeedTopic, now_ms: u64) {
+        let last_ms = feed.topic.as_ref().map_or(Ok(None), |topic| last_batch_ms(node, topic));
+        let Some(last_ms) = last_ms.or_log("no partner is blamed for a silent feed") else { return };
         self.last_ms = self.last_ms.max(last_ms);
         let deadline_ms = self.schedule.next_deadline(self.expecting.since_ms, self.last_ms).unwrap_or(u64::MAX);
         self.is_on_time = now_ms < deadline_ms;
@@ -115,16 +143,22 @@ impl Watched {
             return;
         }
         self.raised_ms = Some(now_ms);
-        let subject = match &topic.policy.writers[..] {
-            _ if topic.owner != *node.org() => Subject::Partner(topic.owner.clone()),
-            [writer] => Subject::Partner(writer.clone()),
+        let owner = &feed.name.owner;
+        let subject = match feed.topic.as_ref().map(|topic| &topic.policy.writers[..]) {
+            _ if owner != node.org() => Subject::Partner(owner.clone()),
+            Some([writer]) => Subject::Partner(writer.clone()),
             _ => Subject::Topic,
         };
-        let finding = Finding { topic: Some(topic.id), ..Finding::failed(Check::FeedSilent, subject) }
+        let finding = Finding { topic: self.topic, ..Finding::failed(Check::FeedSilent, subject) }
             .with("expected", &self.expecting.expectation)
             .with("due", utc(deadline_ms))
             .with("last batch", self.last_ms.map_or("none".into(), utc));
-        node.findings().raise(finding);
+        node.findings().raise(match self.topic {
+            Some(_) => finding,
+            None => finding
+                .with(TOPIC_NAME, &feed.name)
+                .with("reason", format!("{owner} does not share this topic with us")),
+        });
     }
 }
 

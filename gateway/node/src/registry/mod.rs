@@ -25,6 +25,7 @@ pub use system::{check_in_network, reaches_system};
 
 use crate::ledgers::Ledgers;
 use crate::{hurrying, names};
+use std::convert::identity;
 use tokio::time::Instant;
 use waybill_ledger::organisation::{Answer, Command};
 use waybill_ledger::state_machine::decisions::DecisionStep;
@@ -32,6 +33,7 @@ use waybill_ledger::state_machine::home::{HomeAnswer, HomeCommand, HomeStep};
 use waybill_ledger::state_machine::{Ordering, SystemState, Topic, conditions};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::BoxFuture;
+use waybill_types::access::AlterAccess;
 use waybill_types::entry::SystemChange;
 use waybill_types::{OrgId, Outcome, Rejection, TopicId};
 
@@ -119,9 +121,29 @@ pub async fn order_at_home(ledgers: &Ledgers, change: SystemChange) -> Result<Ou
     apart::explain(queue(ledgers, change).await?.err().unwrap_or(Outcome::Recorded))
 }
 
+/// Queues a grant that is a term of an invitation, unless the term has been cancelled. `wrap` makes the command depend
+/// on that.
+pub(crate) async fn queue_term(ledgers: &Ledgers, change: AlterAccess, wrap: Wrap<'_>) -> Result<Outcome, Failure> {
+    let change = SystemChange::AlterAccess(change);
+    check_in_network(ledgers)?;
+    member_limits::check_change(ledgers, &change)?;
+    apart::explain(queue_wrapped(ledgers, change, wrap).await?.err().unwrap_or(Outcome::Recorded))
+}
+
+/// Turns a command for the organisation ledger into the one that is written.
+pub(crate) type Wrap<'a> = &'a (dyn Fn(Command) -> Command + Sync);
+
 /// Writes a change to the organisation ledger. Returns the numbers of the entries that now wait for the system ledger
 /// or, if there are none, the outcome.
 async fn queue(ledgers: &Ledgers, change: SystemChange) -> Result<Result<Vec<u64>, Outcome>, Failure> {
+    queue_wrapped(ledgers, change, &identity).await
+}
+
+async fn queue_wrapped(
+    ledgers: &Ledgers,
+    change: SystemChange,
+    wrap: Wrap<'_>,
+) -> Result<Result<Vec<u64>, Outcome>, Failure> {
     let _turn = apart::check_in_turn(ledgers, &change).await?;
     let system = ledgers.system();
     if let Err(rejection) = system.check_at_home(&ledgers.org, ledgers.now_ms(), &change) {
@@ -137,7 +159,7 @@ async fn queue(ledgers: &Ledgers, change: SystemChange) -> Result<Result<Vec<u64
     }
     let mut numbers = Vec::new();
     for part in apart::split(&system, change) {
-        match write(ledgers, HomeStep::Change(part)).await? {
+        match write_wrapped(ledgers, HomeStep::Change(part), wrap).await? {
             HomeAnswer::Queued(number) => numbers.push(number),
             HomeAnswer::Decided(outcome) => return Ok(Err(outcome)),
         }
@@ -146,10 +168,14 @@ async fn queue(ledgers: &Ledgers, change: SystemChange) -> Result<Result<Vec<u64
 }
 
 async fn write(ledgers: &Ledgers, step: HomeStep) -> Result<HomeAnswer, Failure> {
+    write_wrapped(ledgers, step, &identity).await
+}
+
+async fn write_wrapped(ledgers: &Ledgers, step: HomeStep, wrap: Wrap<'_>) -> Result<HomeAnswer, Failure> {
     let owner = ledgers.org.clone();
     let forwarded = ledgers.system().last_numbered(&ledgers.org).0;
     let command = HomeCommand { owner, node: ledgers.node, time_ms: ledgers.now_ms(), forwarded, step };
-    match ledgers.write_organisation(Command::Home(command)).await {
+    match ledgers.write_organisation(wrap(Command::Home(command))).await {
         Ok(Answer::Home(answer)) => Ok(answer),
         Ok(_) => Err(Refusal::Internal.into()),
         Err(_) => {

@@ -119,7 +119,7 @@ impl<'a> Table<'a> {
         let [include, exclude, trigger] =
             ["include", "exclude", "trigger"].map(|key| self.read(key, "", Patterns::parse));
         let excludes_well_known = self.read("default.excludes", "true", flag);
-        let [resends, copies] = ["resend", "copy"].map(|key| self.read(key, "false", flag));
+        let [resends, copies, is_private] = ["resend", "copy", "private"].map(|key| self.read(key, "false", flag));
         let watch = self.read("watch.ms", "300000", |text| ms(text, 0));
         let open_alert_after = self.read("open.alert.ms", "300000", |text| ms(text, 100));
         let order_timeout = self.order_timeout();
@@ -136,6 +136,7 @@ impl<'a> Table<'a> {
             trigger: trigger?,
             resends: resends?,
             copies: copies?,
+            is_private: is_private?,
             watch: watch?,
             open_alert_after: open_alert_after?,
             order_timeout: order_timeout?,
@@ -145,13 +146,23 @@ impl<'a> Table<'a> {
 
     fn sink(mut self, earlier: &Settings) -> Option<SinkSettings> {
         let medium_of = self.parser();
-        let topic = self.read("topic", "", topic);
+        let topic = self.read("topic", "", sink_topic);
         let place = self.read("path", "", |text| {
             let medium = medium_of(text)?;
             let sinks = earlier.sinks.iter().map(|it| (&it.topic, &it.medium));
             let mut others = earlier.sources.iter().map(|it| (&it.topic, &it.medium)).chain(sinks);
-            match others.any(|other| Some(other.0) == topic.as_ref() && overlap(other.1, &medium)) {
-                true => Err("it overlaps a source or another sink of the same topic".into()),
+            let Some(topic) = &topic else { return Ok((text.to_owned(), medium)) };
+            if others.any(|other| may_be_same(other.0, topic) && overlap(other.1, &medium)) {
+                return Err("it overlaps a source or another sink of the same topic".into());
+            }
+            // Two patterns may share their folder, since each partner then still writes only into its own.
+            let mixes_partners = |other: &SinkSettings| match (is_pattern(topic), other.pattern().is_some()) {
+                (false, false) => false,
+                (true, true) if medium.contains(&other.medium) && other.medium.contains(&medium) => false,
+                _ => overlap(&other.medium, &medium),
+            };
+            match earlier.sinks.iter().any(mixes_partners) {
+                true => Err("it overlaps another sink, so one partner could write into the folder that a pattern has for another".into()),
                 false => Ok((text.to_owned(), medium)),
             }
         });
@@ -309,6 +320,24 @@ fn topic(text: &str) -> Result<String, String> {
     if is_valid { Ok(text.to_owned()) } else { Err("name a topic, with letters, digits, `.`, `_` and `-`".into()) }
 }
 
+fn sink_topic(text: &str) -> Result<String, String> {
+    let name = text.strip_prefix("*.").unwrap_or(text);
+    if name.contains('*') {
+        return Err("a `*` stands for one partner, and only before the topic's whole name, as in *.invoices".into());
+    }
+    topic(name).map(|_| text.to_owned())
+}
+
+fn is_pattern(topic: &str) -> bool {
+    topic.starts_with("*.")
+}
+
+/// Whether two names or patterns may mean the same topic.
+fn may_be_same(one: &str, other: &str) -> bool {
+    let name = |text| str::split_once(text, '.').map(|(_, name)| name);
+    one == other || (is_pattern(one) || is_pattern(other)) && name(one) == name(other)
+}
+
 fn ms(text: &str, least: i64) -> Result<Duration, String> {
     number(text, least..=WEEK_MS).map(|ms| Duration::from_millis(ms.unsigned_abs()))
 }
@@ -376,6 +405,12 @@ mod tests {
             ("[receipt.archive]\npath = 'r'\ntimestamp.url = 'tsa.example'", "begins with https://"),
             ("[receipt.archive]\npath = 'r'\ntimestamp.ca.file = 'tsa.pem'", "it needs timestamp.url"),
             ("[[sink]]\npath = 'in'", "name a topic"),
+            ("[[sink]]\ntopic = '*'\npath = 'in'", "as in *.invoices"),
+            ("[[sink]]\ntopic = 'acme.inv*'\npath = 'in'", "as in *.invoices"),
+            ("[[source]]\ntopic = '*.b'\npath = 'in'", "name a topic"),
+            ("[[sink]]\ntopic = '*.b'\npath = 'in'\n[[sink]]\ntopic = 'acme.b'\npath = 'in/acme'", "the same topic"),
+            ("[[sink]]\ntopic = '*.b'\npath = 'in'\n[[sink]]\ntopic = 'c'\npath = 'in'", "one partner could write"),
+            ("[[sink]]\ntopic = '*.b'\npath = 'in'\n[[sink]]\ntopic = '*.c'\npath = 'in/c'", "one partner could write"),
             ("[sink]\ntopic = 'b'", "the line [[sink]]"),
             ("[[sinks]]\ntopic = 'b'", "the line [[sink]]"),
             ("[[sink]]\ntopic = 'b'\npath = '~/in'", "`~` is not expanded"),

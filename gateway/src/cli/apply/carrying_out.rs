@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use hyper::StatusCode;
 use serde_json::json;
+use std::cell::Cell;
 use std::fmt::Display;
 use waybill_admin::operations::declaration::{Plan, Step};
 use waybill_admin::operations::invitations::InvitationCommand;
@@ -31,8 +32,13 @@ pub(super) async fn carry_out(
     out: &Output,
 ) -> usize {
     let sender = Sender { grants_per_step, send: async |step: &Step| send(address, step).await.map(drop) };
-    let failed = sender.take_stages(&plan.stages, &|step, outcome| _ = report(step, outcome, out)).await;
-    failed + change_invitations(plan, address, node, out).await
+    let lacks_restriction = Cell::new(false);
+    let note = |step: &Step, outcome: Outcome| {
+        lacks_restriction.update(|lacks| lacks || outcome.is_err() && step.restricts_partner());
+        report(step, outcome, out);
+    };
+    let failed = sender.take_stages(&plan.stages, &note).await;
+    failed + change_invitations(plan, lacks_restriction.get(), address, node, out).await
 }
 
 /// Why a step was not taken.
@@ -135,8 +141,15 @@ impl<F: AsyncFn(&Step) -> Result<(), CliError>> Sender<F> {
     }
 }
 
-/// Withdraws and issues invitations, and returns the number of those changes that were not made.
-async fn change_invitations(plan: &Plan, address: &Target, node: &NodeArguments, out: &Output) -> usize {
+/// Withdraws and issues invitations, and returns the number of those changes that were not made. While a restriction is
+/// missing, new invitations get no grants.
+async fn change_invitations(
+    plan: &Plan,
+    lacks_restriction: bool,
+    address: &Target,
+    node: &NodeArguments,
+    out: &Output,
+) -> usize {
     let mut failed = 0;
     for org in &plan.withdraw {
         let command = InvitationCommand::Withdraw { organisation: org.clone() };
@@ -150,21 +163,41 @@ async fn change_invitations(plan: &Plan, address: &Target, node: &NodeArguments,
         Ok(inviting) => inviting,
         Err(error) => {
             complain(&format!("nobody is invited: {error}"));
-            return failed + plan.invite.len();
+            return failed + plan.invite.len() + plan.terms.values().map(Vec::len).sum::<usize>();
         }
     };
     for org in &plan.invite {
+        let terms = plan.terms.get(org).map_or(&[][..], Vec::as_slice);
         match inviting.issue(org.clone(), Role::Member, None, None).await {
             Ok((draft, _)) => {
+                // Nobody has the code before it is printed, so nobody can join before its terms are stored.
+                let outcomes = add_terms(terms, lacks_restriction, address).await;
                 say!(out, "invite {org}: {} (words: {})", draft.code, draft.words);
                 out.push("changes", format!("invite {org}").into());
                 let code = draft.code.to_string();
                 out.push("invitations", json!({ "organisation": org.as_str(), "code": code, "words": draft.words }));
+                for (step, outcome) in terms.iter().zip(outcomes) {
+                    failed += usize::from(!report(step, outcome, out));
+                }
             }
-            Err(error) => failed += usize::from(!report(format!("invite {org}"), Err(error), out)),
+            Err(error) => failed += usize::from(!report(format!("invite {org}"), Err(error), out)) + terms.len(),
         }
     }
     failed
+}
+
+/// Takes the steps that give a new invitation its terms, and returns the outcome of each.
+async fn add_terms(steps: &[Step], mut lacks_restriction: bool, address: &Target) -> Vec<Result<(), String>> {
+    let mut outcomes = Vec::new();
+    for step in steps {
+        let outcome = match lacks_restriction && step.needs_restrictions() {
+            true => Err("it could give more access than the file does, since a restriction has failed".to_owned()),
+            false => send(address, step).await.map(drop).map_err(|error| error.to_string()),
+        };
+        lacks_restriction |= outcome.is_err() && step.restricts_partner();
+        outcomes.push(outcome);
+    }
+    outcomes
 }
 
 /// Reports the outcome of a change, and returns whether the change was made.

@@ -5,7 +5,7 @@ use super::order::Order;
 use super::progress::Progress;
 use super::upload::Uploader;
 use super::{files, triggers};
-use crate::cli::output::{remark, word};
+use crate::cli::output::{complain, remark, word};
 use crate::cli::remote::Remote;
 use crate::cli::topic::{check_once, setting, warn_of};
 use crate::cli::{CliError, Output};
@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use waybill_admin::operations::files::{BYTES_AT_ONCE, FILES_AT_ONCE, Fate, Prepare, Sent, Watch};
 use waybill_admin::typed;
+use waybill_broker::files::Outlook;
 use waybill_folders::Patterns;
 use waybill_ledger::manifest::{self, Metadata};
 use waybill_protocol::text::plain;
@@ -98,6 +99,7 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output
             "topic {topic} exists without {settings}: change it with `waybill topic alter`, or leave --set out"
         )));
     }
+    prepared.outlook.iter().for_each(|outlook| tell_outlook(topic, outlook, out));
     let progress = Progress::new(inputs.iter().map(|input| input.size).sum());
     if prepared.end_offset.is_none() && inputs.len() > 1 {
         progress.remark("The node runs release 0.3, so only triggers keep their place in the order.");
@@ -134,6 +136,18 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output
         wait(remote, topic, &done, &progress, out).await?;
     }
     progress.finish()
+}
+
+/// Warns if no partner will get the files. They are sent all the same, since a topic may be private on purpose, and a
+/// later reader gets them.
+fn tell_outlook(topic: &str, outlook: &Outlook, out: &Output) {
+    out.fields(json!(outlook));
+    let Some(why) = outlook.why_nobody() else { return };
+    let remedy = match outlook.declined.len() + outlook.unanswered.len() {
+        0 => format!("To share it: waybill access grant PARTNER {}", word(topic)),
+        _ => "See `waybill access`".to_owned(),
+    };
+    complain(&format!("NO PARTNER WILL GET what is sent to {topic}, because {why}. {remedy}"));
 }
 
 /// Sends the inputs over all connections, and returns the files that have not failed.

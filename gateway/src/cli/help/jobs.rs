@@ -178,6 +178,7 @@ pub(in crate::cli) const JOBS: &[Job] = &[
             other("alerts", &["waybill alerts", "waybill alerts expect 17"]),
             other("secure", &["waybill secure", "waybill secure --host kafka.acme.example --admin alice"]),
             other("password", &["waybill password alice", "waybill password alice --delete"]),
+            other("clerk", &["waybill clerk add anna --partner acme", "waybill clerk", "waybill clerk remove anna"]),
             other("config", &["waybill config check", "waybill config example > node.toml"]),
             other("keys", &["waybill keys list", "waybill keys encrypt --command 'cat /run/secrets/waybill'"]),
             other("connector", &["waybill connector --config connector.toml"]),

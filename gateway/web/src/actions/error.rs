@@ -31,6 +31,10 @@ pub(crate) enum ActionError {
     InvalidPosition(#[from] InvalidPosition),
     #[error("{0}.")]
     InvalidTime(String),
+    #[error("For the budget, {0}.")]
+    InvalidSize(&'static str),
+    #[error("Give the longest pause, or a daily deadline.")]
+    NoExpectation,
     #[error("Give a name, a prefix such as lab-*, or * for all.")]
     NoResource,
     #[error("“{0}” is not an IP address.")]
@@ -55,4 +59,14 @@ pub(crate) enum ActionError {
     /// The [`CommandError`](waybill_admin::dispatch::CommandError) of any command.
     #[error("{0}")]
     Command(Box<dyn Error + Send>),
+    /// An approval needs a second confirmation, on the page at this address.
+    #[error("Nothing is shared yet. Read what the partner would get, and confirm it.")]
+    Unconfirmed(String),
+}
+
+impl ActionError {
+    /// Returns the page to show with the error, or `None` to stay on the form's page.
+    pub fn next(self) -> Option<String> {
+        if let ActionError::Unconfirmed(address) = self { Some(address) } else { None }
+    }
 }

@@ -1,7 +1,9 @@
 //! This module performs the actions behind the page's buttons. Each action gives an [`AdminCommand`] to the dispatcher,
 //! which checks the permission, because hiding a button protects nothing.
 
+mod clerks;
 mod error;
+mod feeds;
 mod kafka;
 mod partners;
 
@@ -28,6 +30,12 @@ pub(crate) const SHARE: &str = "/ui/access/grant";
 pub(crate) const UNSHARE: &str = "/ui/access/revoke";
 pub(crate) const ACCEPT_PARTNER: &str = "/ui/partners/accept";
 pub(crate) const DECLINE_PARTNER: &str = "/ui/partners/decline";
+pub(crate) const LIMIT_PARTNER: &str = "/ui/partners/limit";
+pub(crate) const ASK_TO_SHARE: &str = "/ui/access/ask";
+pub(crate) const SET_FEED: &str = "/ui/feeds/set";
+pub(crate) const END_FEED: &str = "/ui/feeds/end";
+pub(crate) const ADD_CLERK: &str = "/ui/clerks/add";
+pub(crate) const REMOVE_CLERK: &str = "/ui/clerks/remove";
 pub(crate) const INVITE: &str = "/ui/network/invite";
 pub(crate) const UNINVITE: &str = "/ui/network/withdraw";
 pub(crate) const CREATE_TOPIC: &str = "/ui/topics/create";
@@ -68,6 +76,11 @@ pub(crate) async fn perform(
         APPROVE | DECLINE | SHARE | UNSHARE => partners::change_access(broker, viewer, form, path).await,
         HOLD | RELEASE | REVOKE => partners::change_hold(broker, viewer, form, path).await,
         ACCEPT_PARTNER | DECLINE_PARTNER => partners::respond(broker, viewer, form, path == ACCEPT_PARTNER).await,
+        LIMIT_PARTNER => partners::limit(broker, viewer, form).await,
+        ASK_TO_SHARE => partners::ask_to_share(broker, viewer, form).await,
+        SET_FEED | END_FEED => feeds::change(broker, viewer, form, path == SET_FEED).await,
+        ADD_CLERK => clerks::add(broker, viewer, form).await,
+        REMOVE_CLERK => clerks::remove(broker, viewer, form).await,
         INVITE => return partners::invite(broker, viewer, form).await,
         UNINVITE => partners::withdraw_invitation(broker, viewer, form).await,
         EXPECT => {

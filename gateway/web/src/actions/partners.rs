@@ -1,10 +1,12 @@
-//! With these forms, super users decide on partners' access, acceptance, holds and invitations.
+//! With these forms, super users decide on partners' access, acceptance, budgets, holds and invitations.
 
 use super::{APPROVE, ActionError, Done, HOLD, RELEASE, SHARE, UNSHARE, execute};
-use crate::request::Fields;
+use crate::pages::requests::CONFIRM;
+use crate::request::{Fields, link};
 use crate::viewer::Viewer;
 use std::sync::Arc;
-use waybill_admin::operations::access::AccessChange;
+use waybill_admin::dispatch::{self, CommandError};
+use waybill_admin::operations::access::{AccessChange, AccessError};
 use waybill_admin::operations::holds::HoldCommand;
 use waybill_admin::operations::invitations::{Draft, InvitationCommand, Inviter};
 use waybill_admin::operations::partners::PartnerCommand;
@@ -12,6 +14,7 @@ use waybill_admin::wire::Hex;
 use waybill_broker::broker::Broker;
 use waybill_identity::invitation::VALID_MS_MAX;
 use waybill_ledger::state_machine::EXPLANATION_BYTES_MAX;
+use waybill_protocol::text::parse_size;
 use waybill_types::OrgId;
 use waybill_types::network::Role;
 
@@ -36,8 +39,14 @@ pub(super) async fn change_access(
         SHARE => Ok(format!("Granted, {end}: {}.", run(AccessChange::Grant { partner, topics, write, until }).await?)),
         UNSHARE => Ok(run(AccessChange::Revoke { partner, topics, read: !write, write }).await? + "."),
         APPROVE => {
-            let note = run(AccessChange::Approve { partner, topics, write, until }).await?;
-            Ok(format!("Approved the request of {what}, {end}. {note}."))
+            let confirmation = link(CONFIRM, &[("partner", &partner), ("topic", asked), ("until", form.text("until"))]);
+            let as_shown = Some(form.text("as-shown").to_owned()).filter(|plan| !plan.is_empty());
+            let command = AccessChange::Approve { partner, topics, write, until, as_shown };
+            match dispatch::execute(broker, viewer.session().map_err(ActionError::Denied)?, command).await {
+                Ok(note) => Ok(format!("Approved the request of {what}, {end}: {}.", note.replace('\n', "; "))),
+                Err(CommandError::Failed(AccessError::Unconfirmed(_))) => Err(ActionError::Unconfirmed(confirmation)),
+                Err(error) => Err(ActionError::Command(Box::new(error))),
+            }
         }
         _ => {
             let reason = form.text("reason").to_owned();
@@ -80,6 +89,23 @@ pub(super) async fn respond(
         false => PartnerCommand::Decline { partner, topic, drop: form.text("copies") == "drop" },
     };
     Ok(execute(broker, viewer, command).await? + ".")
+}
+
+/// Sets the parts of a budget that the form gives, or returns to the defaults if it gives none.
+pub(super) async fn limit(broker: &Arc<Broker>, viewer: &Viewer, form: &Fields) -> Result<String, ActionError> {
+    let bytes = Some(form.text("bytes").trim()).filter(|text| !text.is_empty());
+    let bytes = bytes.map(parse_size).transpose().map_err(ActionError::InvalidSize)?;
+    let partitions = form.optional("partitions")?;
+    let reset = bytes.is_none() && partitions.is_none();
+    let command = PartnerCommand::Limit { partner: form.text("partner").to_owned(), bytes, partitions, reset };
+    Ok(execute(broker, viewer, command).await? + ".")
+}
+
+pub(super) async fn ask_to_share(broker: &Arc<Broker>, viewer: &Viewer, form: &Fields) -> Result<String, ActionError> {
+    let [owner, topic, label] = ["partner", "topic", "label"].map(|name| form.text(name).trim().to_owned());
+    let done = format!("{owner} has been asked to share {topic}.");
+    let files = form.text("content") == "files";
+    execute(broker, viewer, AccessChange::AskToShare { owner, topic, label, files }).await.map(|_| done)
 }
 
 /// Issues an invitation. It is not signed with the node's key, so the guest must wait for the root's approval.

@@ -1,4 +1,7 @@
-// Keeps the page current, sends its forms without leaving it, and uploads files and dropped receipts. Everything else works without this script.
+// Keeps the page current, sends its forms without leaving it, and uploads files and dropped receipts. It also tells the node the browser's
+// time zone. Everything else works without this script.
+
+import { listChosen, sendChosen } from "./upload.js";
 
 const REFRESH_MS = 2000;
 const REFRESH_TIMEOUT_MS = 15000;
@@ -8,6 +11,7 @@ const CHANGE_TIMEOUT_MS = 60000;
 const live = document.getElementById("live");
 const notice = document.getElementById("notice");
 const dropped = document.getElementById("dropped");
+let isLive = live?.dataset.refreshes === "true";
 let paused = false;
 let changing = false;
 // Counts changes, so that a refresh which began before one cannot undo it on the screen.
@@ -34,6 +38,8 @@ function patch(old, fresh) {
     if (old.nodeValue !== fresh.nodeValue) old.nodeValue = fresh.nodeValue;
     return;
   }
+  // The script fills such an element, so the node's version of it is always empty.
+  if (old.hasAttribute("data-kept")) return;
   // The user decides whether a <details> is open.
   const attributes = new Set([...old.getAttributeNames(), ...fresh.getAttributeNames()]);
   attributes.delete("open");
@@ -66,7 +72,9 @@ function paragraph(className, textContent) {
 
 function show(request, ids) {
   if (leftForSignIn(request)) return;
-  // A change may lead to another page, such as that of a new topic.
+  // A change may lead to another page, such as that of a new topic, which may be live where this one is not.
+  isLive = request.response.getElementById("live").dataset.refreshes === "true";
+  live.hidden = !isLive;
   if (new URL(request.responseURL).pathname !== location.pathname) {
     history.pushState(null, "", request.responseURL);
     const { pathname } = location;
@@ -95,7 +103,7 @@ function showLive() {
 }
 
 async function refresh() {
-  if (!paused && !changing && !document.hidden) {
+  if (isLive && !paused && !changing && !document.hidden) {
     const before = changes;
     try {
       const request = await load(location.href);
@@ -107,7 +115,11 @@ async function refresh() {
       if (!paused) showState("offline", "Offline, retrying");
     }
   }
-  setTimeout(refresh, REFRESH_MS);
+}
+
+async function keepRefreshing() {
+  await refresh();
+  setTimeout(keepRefreshing, REFRESH_MS);
 }
 
 async function change(event) {
@@ -152,63 +164,52 @@ async function verify(files) {
   }
 }
 
-// Resolves once the node has the whole file. The browser streams it from the disk.
-function sendFile(form, file, name) {
-  return new Promise((resolve, reject) => {
-    const { token, topic } = form.elements;
-    const request = new XMLHttpRequest();
-    request.open("POST", form.dataset.upload);
-    request.setRequestHeader("Waybill-Form", new URLSearchParams({ token: token.value, topic: topic.value, name, size: file.size }));
-    request.upload.onprogress = ({ loaded, total }) =>
-      notice.replaceChildren(paragraph("warning", `Sending ${name}: ${Math.floor((100 * loaded) / (total || 1))} %`));
-    request.onload = () => {
-      if (request.status === 201) resolve();
-      else reject(new Error(`${name}: ${leftForSignIn(request) ? "the session has ended" : request.responseText.trim()}`));
-    };
-    request.onerror = () => reject(new Error(`${name}: the file cannot be read, or the connection broke`));
-    request.send(file);
-  });
-}
-
-// Files go one by one, and none after a failure, so that a trigger file cannot arrive without the data before it.
 async function upload(event) {
   const form = event.target;
   if (!form.dataset.upload) return;
   event.preventDefault();
   if (changing) return;
   changing = true;
+  changes += 1;
+  notice.replaceChildren();
   form.setAttribute("aria-busy", "true");
   // Leaving would break the upload off.
   window.onbeforeunload = (leaving) => leaving.preventDefault();
-  const files = [...form.elements.files.files];
-  const folder = form.elements.folder.value.trim().split("/").filter(Boolean);
-  let sent = 0;
-  try {
-    for (const file of files) {
-      await sendFile(form, file, [...folder, file.name].join("/"));
-      sent += 1;
-    }
-    notice.replaceChildren(paragraph("good", `Sent ${sent === 1 ? files[0].name : `${sent} files`}.`));
-    form.reset();
-  } catch (error) {
-    notice.replaceChildren(paragraph("bad", `Sent ${sent} of ${files.length}, and stopped at ${error.message}.`));
-  }
+  const { tone, sentence } = await sendChosen(form);
+  notice.replaceChildren(paragraph(tone, sentence));
   window.onbeforeunload = null;
   form.removeAttribute("aria-busy");
   changing = false;
+  await refresh();
 }
 
+// Where files can be sent, dropping them only chooses them, so that the user first reads who will get them.
 function drag(event) {
-  if (event.target.matches?.("[data-upload] [type=file]")) return;
   if (!event.dataTransfer.types.includes("Files")) return;
   event.preventDefault();
-  if (event.type === "drop" && event.dataTransfer.files.length) verify([...event.dataTransfer.files]);
+  const form = document.querySelector("[data-upload]");
+  document.body.classList.toggle("dragging", event.type === "dragover");
+  const { files } = event.dataTransfer;
+  if (event.type !== "drop" || !files.length || changing) return;
+  if (!form) {
+    verify([...files]);
+    return;
+  }
+  form.elements.files.files = files;
+  form.closest("details")?.setAttribute("open", "");
+  notice.replaceChildren();
+  listChosen(form);
+  form.querySelector("[type=radio]:invalid, button.primary").focus();
 }
 
 function choose({ target }) {
-  if (!target.files?.length || target.form?.dataset.upload) return;
-  verify([...target.files]);
-  target.value = "";
+  if (target.type !== "file") return;
+  if (target.form?.dataset.upload) {
+    listChosen(target.form);
+  } else if (target.files.length) {
+    verify([...target.files]);
+    target.value = "";
+  }
 }
 
 function shortcut(event) {
@@ -221,23 +222,28 @@ function shortcut(event) {
   }
 }
 
+// The sign-in page runs this too, so that the first page after it already has local times.
+const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+document.cookie = `waybill-zone=${zone}; Path=/; SameSite=Strict${location.protocol === "https:" ? "; Secure" : ""}`;
+
 // The sign-in page has none of this.
 if (notice) {
   document.addEventListener("submit", change);
   document.addEventListener("submit", upload);
   document.addEventListener("keydown", shortcut);
   document.addEventListener("dragover", drag);
+  document.addEventListener("dragleave", drag);
   document.addEventListener("drop", drag);
   document.addEventListener("change", choose);
 }
 
 if (live) {
-  live.hidden = false;
+  live.hidden = !isLive;
   showLive();
   live.addEventListener("click", () => {
     paused = !paused;
     if (paused) showState("paused", "Paused");
     else showLive();
   });
-  setTimeout(refresh, REFRESH_MS);
+  setTimeout(keepRefreshing, REFRESH_MS);
 }

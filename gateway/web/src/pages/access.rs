@@ -4,20 +4,22 @@ use super::grants::{self, end};
 use super::users::permission;
 use super::{Page, Unavailable, Visit, partners, requests};
 use crate::pages::lists::{List, search};
-use crate::pages::widgets::{Tone, badge, date, section, text, topic_link};
+use crate::pages::widgets::{Tone, badge, count, date, folded, section, text, topic_link};
 use maud::{Markup, html};
 use waybill_admin::partners::verb;
+use waybill_admin::terms::Promised;
 use waybill_node::registry::forwarding;
 use waybill_types::access::PartnerOperation;
 
 pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
     visit.viewer.sees_cluster().map_err(Unavailable::Forbidden)?;
     let body = html! {
-        div.tools { (search(visit, "Topic or organisation")) (grants::sharing(visit, None)) }
+        div.tools { (search(visit, "Topic or organisation")) (grants::sharing(visit, None, None)) }
         (pending(visit))
-        (requests::incoming(visit))
+        @if visit.open_decisions().requests > 0 { (requests::incoming(visit)) }
         (partners::unanswered(visit))
         (grants::list(visit, |_| true))
+        (promised(visit))
         (section("Grants from partners", granted(visit)))
         (requests::others(visit))
         (partners::list(visit))
@@ -38,6 +40,17 @@ fn pending(visit: &Visit) -> Markup {
         (format!("{} {}", it.time_ms, it.change), cells)
     });
     html! { @if !pending.is_empty() { (section("Pending", list)) } }
+}
+
+/// What invited partners get when they join, if anything.
+fn promised(visit: &Visit) -> Markup {
+    let all = Promised::all(&visit.site.broker);
+    let list = List::new(visit, "promised", &all).text("Partner", |it| it.partner.clone());
+    let list = list.table(["Partner", "Code expires", "Gets"], "", |Promised { partner, expires, terms }| {
+        let terms = folded(terms.iter().map(text).collect(), count(terms.len(), "term"));
+        (partner.clone(), [text(partner), text(expires), terms])
+    });
+    html! { @if !all.is_empty() { (section("When invited partners join", list)) } }
 }
 
 fn granted(visit: &Visit) -> Markup {

@@ -5,7 +5,7 @@
 
 use super::{Visit, files};
 use crate::certificate::Mark;
-use crate::download::{AS_CERTIFICATE, Download};
+use crate::download::{AS_CERTIFICATE, Download, stem_after};
 use crate::pages::lists::table;
 use crate::pages::widgets::{date, section, text};
 use crate::request::{Fields, link};
@@ -24,7 +24,7 @@ use waybill_types::{LedgerId, Offset, TopicId};
 
 pub(crate) const CONTENT: &str = "/ui/receipt/content";
 /// The query parameter that leaves out the other records of a batch.
-const ALONE: (&str, &str) = ("alone", "yes");
+pub(super) const ALONE: (&str, &str) = ("alone", "yes");
 const TOPICS_SHOWN: usize = 200;
 
 /// Lists the topics that are deleted or no longer shared. This scans every topic that ever existed, so the list appears
@@ -102,7 +102,11 @@ fn record_links(visit: &Visit, topic: TopicId) -> Markup {
 }
 
 /// Returns how many other records the batch at an offset was sent with, and why they cannot be left out if that is so.
-fn neighbours(node: &Node, ledger: LedgerId, offset: Offset) -> Result<Option<(u32, Option<String>)>, ExportError> {
+pub(super) fn neighbours(
+    node: &Node,
+    ledger: LedgerId,
+    offset: Offset,
+) -> Result<Option<(u32, Option<String>)>, ExportError> {
     let Some(batch) = node.global().sent_at(ledger, offset).map_err(SourceError::from)? else { return Ok(None) };
     Ok(Some((batch.send.record_count - 1, why_only_whole(node, ledger, offset)?)))
 }
@@ -118,8 +122,10 @@ pub(crate) async fn download(broker: &Broker, viewer: &Viewer, query: &Fields) -
     let extent = if query.text(ALONE.0) == ALONE.1 { Extent::Exact } else { Extent::WholeBatches };
     let bytes =
         export_own_record(broker, session, topic, partition, offset, extent).await.map_err(files::unavailable)?;
-    // This is safe in a header, since a topic's name has only letters, digits and `._-`.
-    let stem = format!("{}-{partition}-{offset}", named.name);
+    let stem = match query.text("title") {
+        "" => format!("{}-{partition}-{offset}", named.name),
+        title => stem_after(&title.replace(['/', '\\'], "-"), query),
+    };
     let mark = Mark { partition: Some(partition), first: offset, last: offset };
     let download = Download { receipt: bytes, stem, mark: Some(mark), schemas: Vec::new() };
     download.with_schemas(broker, session, query).await?.answer(broker, query).await

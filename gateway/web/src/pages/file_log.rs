@@ -116,7 +116,7 @@ fn actions(visit: &Visit, named: &NamedTopic, file: &File, sink: Option<&str>) -
         ),
         Some(_) => Markup::default(),
         None => html! {
-            div.beside { (receipt_link(&named.name, &offset)) @if has_bytes { (download_button(visit, &named.name, &offset)) } }
+            div.beside { (receipt_link(&named.name, &offset)) @if has_bytes { (download_button(visit, &named.name, &offset, "Download")) } }
         },
     }
 }

@@ -2,10 +2,11 @@
 //!
 //! Files' names count as content, so only a signed-in user with `Read` sees them.
 
-use super::{Visit, file_log};
-use crate::download::{AS_CERTIFICATE, Download};
+use super::topic::Tab;
+use super::{Visit, exchange, file_log};
+use crate::download::{AS_CERTIFICATE, Download, stem_after};
 use crate::pages::lists::{Row, search_form, table};
-use crate::pages::widgets::{Tone, badge, date, folded, number, panel, section, text};
+use crate::pages::widgets::{Tone, badge, date, folded, number, panel, text};
 use crate::request::{Fields, link};
 use crate::transfers;
 use crate::viewer::Viewer;
@@ -16,7 +17,6 @@ use tokio::time::timeout;
 use waybill_admin::content::{FileReceipt, WhichFile, export_file};
 use waybill_broker::broker::Broker;
 use waybill_broker::files::{Delivery, FileError, FileTopic, Listed, Listing, Page};
-use waybill_ledger::organisation::AclOperation;
 use waybill_node::names::NamedTopic;
 use waybill_types::OrgId;
 
@@ -28,9 +28,12 @@ const LIST_WITHIN: Duration = Duration::from_secs(4);
 /// A page of files, or why there is none. It may wait for other nodes, so it is fetched before the page is rendered.
 pub(crate) type Files = Result<(FileTopic, Page), String>;
 
-/// Loads a page of files, or returns `None` if the topic holds records.
+/// Loads a page of files, or returns `None` if the topic holds records or another tab is shown.
 pub(crate) async fn load(broker: &Broker, viewer: &Viewer, query: &Fields) -> Option<Files> {
     let named = viewer.topic(query.text("name")).ok().filter(|named| named.topic.has_files())?;
+    if Tab::asked(query).is_some_and(|tab| tab != Tab::Files) {
+        return None;
+    }
     let listing =
         Listing { prefix: query.text("prefix"), delimiter: "/", after: query.text("after"), limit: ROWS_PER_PAGE };
     let loading = async {
@@ -44,7 +47,7 @@ pub(crate) async fn load(broker: &Broker, viewer: &Viewer, query: &Fields) -> Op
 pub(super) fn list(visit: &Visit, name: &str, files: &Files) -> Markup {
     let (topic, page) = match files {
         Ok(files) => files,
-        Err(reason) => return section("Files", html! { p.empty { (text(reason)) } }),
+        Err(reason) => return html! { p.empty { (text(reason)) } },
     };
     let prefix = visit.query.text("prefix");
     let is_first = visit.query.text("after").is_empty();
@@ -56,7 +59,7 @@ pub(super) fn list(visit: &Visit, name: &str, files: &Files) -> Markup {
     });
     let rows = folders.chain(page.files.iter().map(|file| row(visit, name, topic, file)));
     let empty = if prefix.is_empty() { "There are no files." } else { "No file's name begins with that." };
-    let body = html! {
+    html! {
         (search_form("/ui/topic", &[("name", name)], "prefix", prefix, "Name begins with"))
         (table(["Name", "Bytes", "Sender", "Sent", "Partners", "Proof", "Content"], rows, empty))
         p.pager data-key="files" {
@@ -64,38 +67,31 @@ pub(super) fn list(visit: &Visit, name: &str, files: &Files) -> Markup {
             @if !is_first { a href=(to(prefix, "")) { "First files" } }
             @if let Some(next) = &page.next { a href=(to(prefix, next)) rel="next" { "More files" } }
         }
-    };
-    section("Files", body)
+    }
 }
 
 /// The link to the log, and the form for uploads, which the script sends.
 pub(super) fn tools(visit: &Visit, named: &NamedTopic) -> Markup {
     let prefix = visit.query.text("prefix");
     let log = link(file_log::PATH, &[("topic", &named.name), ("prefix", prefix)]);
-    let may_write = visit.viewer.session().is_ok_and(|session| session.may_use(named, AclOperation::Write));
-    let upload = html! {
-        form method="dialog" data-upload=(transfers::UPLOAD) {
-            input type="hidden" name="token" value=(visit.viewer.token());
-            input type="hidden" name="topic" value=(named.name);
-            label { "Files" input type="file" name="files" multiple required; }
-            label { "Folder (optional)" input name="folder" value=[prefix.rsplit_once('/').map(|(folder, _)| folder)]; }
-            button.primary { "Send" }
-            p.quiet { "A file replaces one of the same name. Uploading needs JavaScript." }
-        }
+    let more = html! {
+        label { "Folder (optional)" input name="folder" value=[prefix.rsplit_once('/').map(|(folder, _)| folder)]; }
+        p.quiet { "A file replaces one of the same name." }
     };
+    let upload = exchange::sending::form(visit, &[named], more);
     html! {
         @if visit.viewer.may_see_file_log(named).is_ok() { a.button href=(log) { "File log" } }
-        @if may_write { (panel("Upload files", upload)) }
+        @if let Some(upload) = upload { (panel("Upload files", upload)) }
     }
 }
 
 /// Renders a download button. The script does not intercept this form, so the browser saves the response.
-pub(super) fn download_button(visit: &Visit, topic: &str, offset: &str) -> Markup {
+pub(super) fn download_button(visit: &Visit, topic: &str, offset: &str, label: &str) -> Markup {
     let fields = [("token", visit.viewer.token()), ("next", visit.here()), ("topic", topic), ("offset", offset)];
     html! {
         form method="post" action=(transfers::DOWNLOAD) {
             @for (name, value) in fields { input type="hidden" name=(name) value=(value); }
-            button.link { "Download" }
+            button.link { (label) }
         }
     }
 }
@@ -115,13 +111,11 @@ pub(crate) async fn receipt(broker: &Broker, viewer: &Viewer, query: &Fields) ->
         "" => WhichFile::Version(None, query.number("offset")?),
         name => WhichFile::Latest(name),
     };
-    let exported = Box::pin(export_file(broker, session, topic, which, None)).await;
-    let FileReceipt { receipt: bytes, entry, missing, .. } = exported.map_err(unavailable)?;
-    let offset = entry.base_offset;
-    // Name the download after the topic. Unlike a file's name, a topic's has only letters, digits and `._-`, so it is
-    // safe in a header.
-    let download =
-        Download { receipt: bytes, stem: format!("{}-{offset}", named.name), mark: None, schemas: Vec::new() };
+    let receiver = Some(query.text("receiver")).filter(|name| !name.is_empty());
+    let receiver = receiver.map(OrgId::new).transpose().map_err(|_| "The receiver is not an organisation's name.")?;
+    let exported = Box::pin(export_file(broker, session, topic, which, receiver)).await;
+    let FileReceipt { receipt: bytes, name, missing, .. } = exported.map_err(unavailable)?;
+    let download = Download { receipt: bytes, stem: stem_after(&name, query), mark: None, schemas: Vec::new() };
     Ok(missing.attach(download.answer(broker, query).await?))
 }
 
@@ -138,13 +132,16 @@ fn row(visit: &Visit, name: &str, topic: &FileTopic, file: &Listed) -> Row<7> {
         date(file.time_ms),
         partners,
         receipt_link(name, &offset),
-        download_button(visit, name, &offset),
+        download_button(visit, name, &offset, "Download"),
     ];
     (offset, cells)
 }
 
 /// What each reader has said of a file.
 fn receivers(deliveries: &[(OrgId, Delivery)]) -> Markup {
+    if deliveries.is_empty() {
+        return badge(Tone::Warning, "no partner gets it");
+    }
     let received = deliveries.iter().filter(|(_, delivery)| matches!(delivery, Delivery::Checked(_))).count();
     let lines = deliveries.iter().map(|(org, delivery)| {
         let state = match delivery {

@@ -13,6 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use maud::{Markup, html};
 use ring::hmac;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use waybill_admin::typed::{self, Counted, Zone};
 use waybill_broker::search::{Criteria, Data, KeyComparison, Matched, Omission, Progress, Search, Step};
@@ -56,8 +57,7 @@ pub(crate) async fn load(
     }
     let session = viewer.session()?;
     let searched_for = link("", &FIELDS.map(|name| (name, query.text(name))));
-    let key = hmac::Key::new(hmac::HMAC_SHA256, format!("{} {searched_for}", viewer.token()).as_bytes());
-    let State { after, pull_until_ms } = State::open(query.text("state"), &key).unwrap_or_default();
+    let State { after, pull_until_ms } = open_state(viewer, &searched_for, query.text("state")).unwrap_or_default();
     let earlier = after.as_ref().map_or(0, |progress| progress.matches);
     let until_ms = criteria.until_ms;
     let search = Search {
@@ -73,7 +73,7 @@ pub(crate) async fn load(
         search.step(broker, session).await.map_err(|error| format!("There is no result: {error}."))?
     };
     tokio::time::sleep(step.throttle_time).await;
-    let link = |state: State| query.link_with(PATH, &[("state", &state.sign(&key))]);
+    let link = |state: State| query.link_with(PATH, &[("state", &sign_state(viewer, &searched_for, &state))]);
     let onward = link(State { after: Some(step.progress.clone()), pull_until_ms });
     let pulling = link(State { after: None, pull_until_ms: Some(broker.ledgers.now_ms()) });
     Ok(Some(Searched { step, until_ms, earlier, onward, pulling }))
@@ -201,18 +201,21 @@ fn criteria(query: &Fields, now_ms: u64) -> Result<Criteria, String> {
     })
 }
 
-impl State {
-    fn sign(&self, key: &hmac::Key) -> String {
-        let json = serde_json::to_vec(self).unwrap_or_default();
-        format!("{}.{}", URL_SAFE_NO_PAD.encode(&json), hex::encode(hmac::sign(key, &json).as_ref()))
-    }
+/// Encodes the state of a search for a link, and signs it for this session and what is searched for.
+pub(super) fn sign_state(viewer: &Viewer, searched_for: &str, state: &impl Serialize) -> String {
+    let json = serde_json::to_vec(state).unwrap_or_default();
+    format!("{}.{}", URL_SAFE_NO_PAD.encode(&json), hex::encode(hmac::sign(&key(viewer, searched_for), &json).as_ref()))
+}
 
-    /// Verifies and decodes a state. It returns `None` for anything that this session has not signed, and the search
-    /// then starts again.
-    fn open(signed: &str, key: &hmac::Key) -> Option<Self> {
-        let (json, tag) = signed.split_once('.')?;
-        let json = URL_SAFE_NO_PAD.decode(json).ok()?;
-        hmac::verify(key, &json, &hex::decode(tag)?).ok()?;
-        serde_json::from_slice(&json).ok()
-    }
+/// Verifies and decodes a state. It returns `None` for anything that this session has not signed, and the search then
+/// starts again.
+pub(super) fn open_state<T: DeserializeOwned>(viewer: &Viewer, searched_for: &str, signed: &str) -> Option<T> {
+    let (json, tag) = signed.split_once('.')?;
+    let json = URL_SAFE_NO_PAD.decode(json).ok()?;
+    hmac::verify(&key(viewer, searched_for), &json, &hex::decode(tag)?).ok()?;
+    serde_json::from_slice(&json).ok()
+}
+
+fn key(viewer: &Viewer, searched_for: &str) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, format!("{} {searched_for}", viewer.token()).as_bytes())
 }

@@ -42,8 +42,8 @@ pub(super) fn list(visit: &Visit, filter: impl Fn(&Grant) -> bool) -> Markup {
     section("Grants to partners", list)
 }
 
-/// Renders the form that shares this topic, or any topic with `None`, if the viewer may grant access.
-pub(super) fn sharing(visit: &Visit, topic: Option<&str>) -> Markup {
+/// Renders the form that shares a topic with a partner, if the viewer may grant access. It asks for whichever is `None`.
+pub(super) fn sharing(visit: &Visit, topic: Option<&str>, partner: Option<&str>) -> Markup {
     let ledgers = visit.ledgers();
     let roster = visit.system.roster();
     if visit.viewer.may_decide_for_partners().is_err() || !ledgers.trades {
@@ -56,9 +56,11 @@ pub(super) fn sharing(visit: &Visit, topic: Option<&str>) -> Markup {
         return panel("Share", html! { "There is no partner yet. " a href="/ui/network" { "Invite one." } });
     }
     let controls = html! {
-        label {
-            "Partner"
-            select name="partner" required { option {} @for org in partners { option data-key=(org) { (org) } } }
+        @if partner.is_none() {
+            label {
+                "Partner"
+                select name="partner" required { option {} @for org in partners { option data-key=(org) { (org) } } }
+            }
         }
         (choice("May", "access", &[("read", "read"), ("write", "write")]))
         @if topic.is_none() { label { "Topic, or a prefix such as lab-*" input name="topics" autocapitalize="none" required; } }
@@ -66,7 +68,8 @@ pub(super) fn sharing(visit: &Visit, topic: Option<&str>) -> Markup {
         button.primary { "Grant access" }
         p.quiet { "A reader also gets the records that exist already, and keeps them after a revocation." }
     };
-    panel("Share", form(visit, SHARE, topic.map(|topic| ("topics", topic)).as_slice(), controls))
+    let hidden = Vec::from_iter(topic.map(|it| ("topics", it)).into_iter().chain(partner.map(|it| ("partner", it))));
+    panel("Share", form(visit, SHARE, &hidden, controls))
 }
 
 pub(super) fn end(until_ms: Option<u64>) -> Markup {

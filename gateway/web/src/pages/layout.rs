@@ -1,8 +1,7 @@
 //! This module renders the frame around every page's content, and the sign-in form.
 
-use super::dropped;
-use super::widgets::{Tone, badge, number, text};
-use super::{OpenDecisionCounts, Page, Visit, file_log, find, records};
+use super::widgets::{Tone, badge, text};
+use super::{Page, Visit, dropped, menu};
 use crate::paths::{SIGN_IN, SIGN_OUT, TO_PROVIDER};
 use crate::request::{Fields, link};
 use crate::sessions::Notice;
@@ -14,15 +13,13 @@ use waybill_types::plural::count;
 pub(crate) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Markup {
     let ledgers = visit.ledgers();
     let unwritable: usize = visit.unwritable().iter().map(|(_, stalled)| stalled.partitions.len()).sum();
+    let is_clerk = visit.viewer.is_clerk();
     let body = html! {
         a.skip href="#content" { "Skip to content" }
         header.top {
             a.brand href="/" { img src="/ui/icon.svg" alt="" width="26" height="26"; "Waybill" }
-            span.where { strong { (text(&ledgers.org)) } " · node " (ledgers.node.0) }
-            // Pages that read records have no live updates, since every read adds a line to the audit log.
-            @if ![records::PATH, find::PATH].contains(&visit.uri.path()) {
-                button #live type="button" title="Pause or resume live updates" hidden { "Live" }
-            }
+            span.where { strong { (text(&ledgers.org)) } @if !is_clerk { " · node " (ledgers.node.0) } }
+            button #live type="button" title="Pause or resume live updates" data-refreshes=(page.is_live) hidden { "Live" }
             @if let Some(principal) = visit.viewer.principal() {
                 form method="post" action=(SIGN_OUT) {
                     input type="hidden" name="token" value=(visit.viewer.token());
@@ -33,7 +30,7 @@ pub(crate) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Marku
                 span title="To make changes, sign in at this node's web.listener" { (badge(Tone::Neutral, "read-only")) }
             }
         }
-        (menu(visit))
+        (menu::render(visit))
         div #notice role="status" tabindex="-1" {
             @match notice {
                 Some(Notice::Done(done, secret)) => p.good {
@@ -46,7 +43,11 @@ pub(crate) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Marku
         main #content tabindex="-1" {
             @if unwritable > 0 {
                 p #unwritable .bad data-key="unwritable" {
-                    (count(unwritable, "partition")) " cannot be written. " a href="/" { "See whom they wait for." }
+                    @if is_clerk {
+                        "Some things cannot be sent at the moment. If that lasts, tell your administrator."
+                    } @else {
+                        (count(unwritable, "partition")) " cannot be written. " a href="/" { "See whom they wait for." }
+                    }
                 }
             }
             h1 { (text(&page.title)) }
@@ -61,40 +62,6 @@ pub(crate) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Marku
     document(&format!("{} · {}", page.title, ledgers.org), body)
 }
 
-fn menu(visit: &Visit) -> Markup {
-    let OpenDecisionCounts { alerts, requests, holds } = visit.open_decisions();
-    let sees_cluster = visit.viewer.sees_cluster().is_ok();
-    let entries = [
-        ("/", "Overview", 0, true),
-        ("/ui/topics", "Topics", 0, true),
-        ("/ui/groups", "Groups", 0, true),
-        ("/ui/backlogs", "Backlogs", 0, true),
-        ("/ui/access", "Access", requests, sees_cluster),
-        ("/ui/users", "Users", 0, sees_cluster),
-        ("/ui/alerts", "Alerts", alerts, sees_cluster),
-        ("/ui/holds", "Holds", holds, true),
-        (find::PATH, "Find", 0, visit.viewer.principal().is_some()),
-        ("/ui/receipt", "Receipts", 0, true),
-        ("/ui/network", "Network", 0, sees_cluster),
-    ];
-    let here = match visit.uri.path() {
-        "/ui/topic" | records::PATH | file_log::PATH => "/ui/topics",
-        "/ui/group" => "/ui/groups",
-        super::partner::PATH => "/ui/network",
-        path => path,
-    };
-    html! {
-        nav #menu aria-label="Pages" {
-            @for (path, label, waiting, _) in entries.into_iter().filter(|(.., is_shown)| *is_shown) {
-                a href=(path) data-key=(path) aria-current=[(path == here).then_some("page")] {
-                    (label)
-                    @if waiting > 0 { " " span.count { (number(waiting)) } }
-                }
-            }
-        }
-    }
-}
-
 /// Strangers see this page, so it says nothing about the node.
 pub(crate) fn sign_in(fields: &Fields, refusal: Option<&str>, takes_passwords: bool, has_provider: bool) -> Markup {
     let body = html! {
@@ -106,7 +73,7 @@ pub(crate) fn sign_in(fields: &Fields, refusal: Option<&str>, takes_passwords: b
                     a.provider href=(link(TO_PROVIDER, &[("next", fields.next())])) { "Continue with single sign-on" }
                 }
                 @if takes_passwords {
-                    p.quiet { "Sign in with the user and password of your Kafka clients." }
+                    p.quiet { "Sign in with the name and password that your administrator has given you." }
                     input type="hidden" name="next" value=(fields.next());
                     label {
                         "User"

@@ -6,9 +6,12 @@ mod access;
 mod alerts;
 mod backlogs;
 mod batches;
+mod clerks;
 mod deliveries;
 pub(crate) mod dropped;
 pub(crate) mod evidence;
+pub(crate) mod exchange;
+mod feeds;
 pub(crate) mod file_log;
 pub(crate) mod files;
 pub(crate) mod find;
@@ -19,6 +22,7 @@ mod holds;
 mod joining;
 pub(crate) mod layout;
 pub(crate) mod lists;
+mod menu;
 mod network;
 mod overview;
 mod partitions;
@@ -27,7 +31,7 @@ mod partners;
 pub(crate) mod receipt;
 pub(crate) mod record_parts;
 pub(crate) mod records;
-mod requests;
+pub(crate) mod requests;
 mod settings;
 mod topic;
 mod topics;
@@ -45,6 +49,7 @@ use maud::{Markup, html};
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 use waybill_admin::missing_evidence::MissingEvidence;
+use waybill_admin::operations::access::Sharing;
 use waybill_ledger::state_machine::SystemState;
 use waybill_node::health::Unwritable;
 use waybill_node::ledgers::Ledgers;
@@ -118,11 +123,18 @@ impl<'a> Visit<'a> {
 pub(crate) struct Page {
     pub title: String,
     pub body: Markup,
+    /// Whether the script refreshes the page. A page that reads records is not, since every read adds a line to the audit
+    /// log.
+    pub is_live: bool,
 }
 
 impl Page {
     fn new(title: &str, body: Markup) -> Self {
-        Page { title: title.to_owned(), body }
+        Page { title: title.to_owned(), body, is_live: true }
+    }
+
+    fn without_refresh(self) -> Self {
+        Page { is_live: false, ..self }
     }
 }
 
@@ -135,6 +147,9 @@ enum Unavailable {
 /// What a page needs from other tasks or nodes. It is awaited before the page is rendered.
 pub(crate) enum Loaded {
     Nothing,
+    Exchanged(Result<exchange::Exchanged, String>),
+    Searched(Result<exchange::search::Searched, String>),
+    Sharing(Result<Option<Sharing>, String>),
     Files(Option<files::Files>),
     FileLog(Result<file_log::FileLog, String>),
     Found(Result<Option<find::Searched>, String>),
@@ -144,12 +159,18 @@ pub(crate) enum Loaded {
 
 pub(crate) fn answer(visit: &Visit, loaded: Loaded, notice: Option<Notice>) -> Response {
     let page = match (visit.uri.path(), loaded) {
+        ("/", _) if visit.viewer.is_clerk() => Ok(exchange::partners::page(visit)),
         ("/", _) => Ok(overview::page(visit)),
+        (exchange::SENT | exchange::RECEIVED, Loaded::Exchanged(exchanged)) => exchange::page(visit, exchanged),
+        (exchange::SEARCH, Loaded::Searched(searched)) => exchange::search::page(visit, searched),
+        (exchange::STATEMENTS, _) => exchange::statements::page(visit),
+        (requests::CONFIRM, Loaded::Sharing(sharing)) => requests::confirmation(visit, sharing),
+        (feeds::PATH, _) => feeds::page(visit),
         ("/ui/topics", _) => Ok(topics::page(visit)),
         ("/ui/topic", Loaded::Files(files)) => topic::page(visit, files),
         (file_log::PATH, Loaded::FileLog(log)) => file_log::page(visit, log),
-        (records::PATH, Loaded::Records(browsed)) => records::page(visit, browsed),
-        (find::PATH, Loaded::Found(searched)) => find::page(visit, searched),
+        (records::PATH, Loaded::Records(browsed)) => records::page(visit, browsed).map(Page::without_refresh),
+        (find::PATH, Loaded::Found(searched)) => find::page(visit, searched).map(Page::without_refresh),
         ("/ui/groups", Loaded::Groups(states)) => Ok(groups::page(visit, &states)),
         ("/ui/group", Loaded::Groups(states)) => group::page(visit, &states),
         ("/ui/access", _) => access::page(visit),
@@ -166,7 +187,12 @@ pub(crate) fn answer(visit: &Visit, loaded: Loaded, notice: Option<Notice>) -> R
         },
         _ => Err(Unavailable::NotFound("There is no page at this address.".into())),
     };
-    let explain = |title, reason: String| Page::new(title, html! { p.empty { (text(reason)) } });
+    // Refreshing a refused page would repeat its search or its read as soon as that is allowed.
+    let reads_records = [records::PATH, find::PATH, exchange::SEARCH].contains(&visit.uri.path());
+    let explain = |title, reason: String| Page {
+        is_live: !reads_records,
+        ..Page::new(title, html! { p.empty { (text(reason)) } })
+    };
     let (status, page) = match page {
         Ok(page) => (StatusCode::OK, page),
         Err(Unavailable::Forbidden(reason)) => {

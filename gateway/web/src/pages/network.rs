@@ -30,7 +30,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
 
 /// Lists the organisations, with how many of their nodes are reachable and how many of `topics` they read, write or
 /// own. Organisations with nodes down come first.
-pub(super) fn organisations(visit: &Visit, topics: &[NamedTopic]) -> Markup {
+fn organisations(visit: &Visit, topics: &[NamedTopic]) -> Markup {
     let own = &visit.ledgers().org;
     let roster = visit.system.roster();
     let peers = health::peers(&visit.ledgers().consensus);

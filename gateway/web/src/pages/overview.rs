@@ -1,6 +1,6 @@
-//! The start page shows what needs attention and with whom we exchange data.
+//! The start page shows with whom we exchange data, and what needs attention.
 
-use super::{OpenDecisionCounts, Page, Visit, alerts, backlogs, joining, network, partners, unwritable};
+use super::{OpenDecisionCounts, Page, Visit, alerts, backlogs, exchange, joining, partners, requests, unwritable};
 use crate::pages::widgets::{Tone, ago, number, section, text};
 use maud::{Markup, html};
 use waybill_node::backup::{BACKUP_AGE_MS_MAX, Outcome};
@@ -22,8 +22,9 @@ pub(super) fn page(visit: &Visit) -> Page {
         @if sees_cluster {
             @for fault in &health.faults { p.bad { "This node is not ready: " (text(fault)) } }
             @for warning in &health.warnings { p.warning { "Warning: " (text(warning)) } }
-            (backup(visit))
+            @if requests > 0 { (requests::incoming(visit)) }
         }
+        (section("Partners", exchange::partners::list(visit)))
         div.tiles {
             @if sees_cluster {
                 (tile("/ui/alerts", "Open alerts", alerts, Tone::Bad))
@@ -35,8 +36,8 @@ pub(super) fn page(visit: &Visit) -> Page {
         @if sees_cluster { (joining::pending(visit, true)) (partners::unanswered(visit)) }
         @if !visit.unwritable().is_empty() { (section("Cannot be written", unwritable::list(visit, visit.unwritable()))) }
         @if !open.is_empty() { (section("Newest alerts", alerts::few(visit, &open))) }
-        (section("Furthest behind", backlogs::list(visit, "behind", &behind, "There is no backlog that you may see.")))
-        @if sees_cluster { (section("Organisations", network::organisations(visit, &topics))) }
+        @if !behind.is_empty() { (section("Furthest behind", backlogs::list(visit, "behind", &behind, ""))) }
+        @if sees_cluster { (backup(visit)) }
     };
     Page::new("Overview", body)
 }

@@ -46,7 +46,7 @@ fn single_topics(visit: &Visit, name: &str, title: &str, topics: Vec<[&str; 3]>)
 }
 
 /// Renders the buttons that accept or decline a topic. An empty `topic` means the whole partner.
-fn buttons(visit: &Visit, partner: &str, topic: &str, state: &str) -> Markup {
+pub(super) fn buttons(visit: &Visit, partner: &str, topic: &str, state: &str) -> Markup {
     let hidden = [("partner", partner), ("topic", topic)];
     let copies = choice("Our copies", "copies", &[("keep", "keep them"), ("drop", "drop them")]);
     html! {

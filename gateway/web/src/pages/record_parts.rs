@@ -4,8 +4,6 @@ use crate::pages::widgets::{count, folded, lines, size, text};
 use crate::request::{Fields, link};
 use crate::viewer::Viewer;
 use crate::{Site, response};
-use axum::http::StatusCode;
-use axum::http::header::{CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY};
 use axum::response::Response;
 use bytes::Bytes;
 use maud::{Markup, html};
@@ -66,9 +64,7 @@ pub(crate) async fn download(site: &Site, viewer: &Viewer, query: &Fields) -> Re
         }
     };
     let bytes = bytes.ok_or_else(|| format!("The record was sent without this {name}."))?;
-    let reply = response::new(StatusCode::OK, "application/octet-stream", bytes.into());
-    let reply = response::with(reply, CONTENT_SECURITY_POLICY, "sandbox allow-downloads");
-    Ok(response::with(reply, CONTENT_DISPOSITION, &format!("attachment; filename=\"{partition}-{offset}.{name}\"")))
+    Ok(response::attachment(&format!("{partition}-{offset}.{name}"), bytes.into()))
 }
 
 /// Identifies a header's value in a link. Its position would not, because the gateway can add and remove headers.

@@ -3,7 +3,7 @@
 use super::Visit;
 use crate::actions::{ADD_PARTITIONS, CONFIGURE_TOPIC, DELETE_TOPIC};
 use crate::pages::lists::table;
-use crate::pages::widgets::{Tone, badge, form, panel, section, text};
+use crate::pages::widgets::{Tone, badge, form, panel, text};
 use maud::{Markup, html};
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::state_machine::conditions;
@@ -31,7 +31,7 @@ pub(super) fn facts(visit: &Visit, named: &NamedTopic) -> Vec<(&'static str, Mar
 /// Lists the topic's own settings, followed by a folded list of the defaults that have an effect.
 pub(super) fn list(visit: &Visit, named: &NamedTopic) -> Markup {
     if !visit.viewer.sees_settings(named) {
-        return section("Settings", html! { p.empty { "Settings need the permission DescribeConfigs on the topic." } });
+        return html! { p.empty { "Settings need the permission DescribeConfigs on the topic." } };
     }
     let given = &named.topic.policy.settings;
     let own = |setting: &TopicSetting| given.iter().find(|(name, _)| name == setting.name).map(|(_, value)| &**value);
@@ -43,11 +43,10 @@ pub(super) fn list(visit: &Visit, named: &NamedTopic) -> Markup {
         (setting.name.to_owned(), [text(setting.name), value, html! { div.quiet { (setting.documentation) } }])
     };
     let columns = ["Setting", "Value", "Meaning"];
-    let body = html! {
+    html! {
         (table(columns, TOPIC_SETTINGS.iter().filter(|it| own(it).is_some()).map(row), "Every setting has its default."))
         details { summary { "Defaults" } (table(columns, useful().filter(|it| own(it).is_none()).map(row), "")) }
-    };
-    section("Settings", body)
+    }
 }
 
 /// Renders the forms that the viewer has permission to use.

@@ -1,6 +1,6 @@
-//! This page lists the organisation's ACLs and its users with passwords.
+//! This page lists the organisation's clerks, its users with passwords, and its ACLs.
 
-use super::{Page, Unavailable, Visit};
+use super::{Page, Unavailable, Visit, clerks};
 use crate::actions::{CREATE_ACL, DELETE_ACL, DELETE_USER, SET_PASSWORD};
 use crate::pages::lists::{List, search};
 use crate::pages::widgets::{Tone, badge, choice, confirmed, form, panel, section, text};
@@ -14,7 +14,8 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
     visit.viewer.sees_cluster().map_err(Unavailable::Forbidden)?;
     let may_change = visit.viewer.may_change_users();
     let body = html! {
-        div.tools { (search(visit, "User or resource")) @if may_change { (new_password(visit)) (new_acl(visit)) } }
+        div.tools { (search(visit, "User or resource")) @if may_change { (clerks::adding(visit, "")) (new_password(visit)) (new_acl(visit)) } }
+        (clerks::list(visit, |_| true))
         (section("Users with a password", users(visit, may_change)))
         (section("ACLs", acls(visit, may_change)))
     };
@@ -47,8 +48,22 @@ fn users(visit: &Visit, may_change: bool) -> Markup {
     let list = List::new(visit, "users", &users).text("User", |(name, _)| name.clone());
     list.table(["User", "Role", ""], "No user has a password.", |(name, _)| {
         let is_super = permissions.super_users.contains(&format!("User:{name}"));
+        let is_clerk = visit.ledgers().organisation().partners_of_clerk(name).is_some();
         let deletion = html! { @if may_change { (confirmed(visit, "Delete", DELETE_USER, &[("user", name)])) } };
-        (name.clone(), [text(name), text(if is_super { "super user" } else { "user" }), deletion])
+        (
+            name.clone(),
+            [
+                text(name),
+                text(if is_super {
+                    "super user"
+                } else if is_clerk {
+                    "clerk"
+                } else {
+                    "user"
+                }),
+                deletion,
+            ],
+        )
     })
 }
 

@@ -95,17 +95,26 @@ pub(crate) fn section(title: &str, body: Markup) -> Markup {
     html! { section data-key=(title) { h2 { (title) } (body) } }
 }
 
+/// Renders links to the parts of one page, each with its label and whether it is shown now.
+pub(crate) fn tabs<'a>(name: &str, all: impl IntoIterator<Item = (String, &'a str, bool)>) -> Markup {
+    html! {
+        nav.tabs aria-label=(name) data-key=(name) {
+            @for (href, label, is_current) in all { a href=(href) aria-current=[is_current.then_some("page")] { (text(label)) } }
+        }
+    }
+}
+
 /// Names with their values.
 pub(crate) fn facts<'a>(all: impl IntoIterator<Item = (&'a str, Markup)>) -> Markup {
     html! { dl.facts { @for (name, value) in all { div { dt { (text(name)) } dd { (value) } } } } }
 }
 
-/// A form that makes a change and returns to this page.
+/// A form that makes a change and returns to this page, unless `hidden` names another as `next`.
 pub(crate) fn form(visit: &Visit, action: &str, hidden: &[(&str, &str)], controls: Markup) -> Markup {
     html! {
         form method="post" action=(action) data-change data-key=(action) {
             input type="hidden" name="token" value=(visit.viewer.token());
-            input type="hidden" name="next" value=(visit.here());
+            @if hidden.iter().all(|(name, _)| *name != "next") { input type="hidden" name="next" value=(visit.here()); }
             @for (name, value) in hidden { input type="hidden" name=(name) value=(value); }
             (controls)
         }

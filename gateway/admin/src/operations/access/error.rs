@@ -1,6 +1,9 @@
 //! This module defines the errors of the commands that change grants, offers, requests and names.
 
+use super::Sharing;
+use waybill_kafka::api::direct::ChangeError;
 use waybill_ledger::full_name::FullName;
+use waybill_node::joining::terms::TermsError;
 use waybill_node::lookup::Ambiguity;
 use waybill_protocol::error::Failure;
 use waybill_types::access::TopicPattern;
@@ -46,6 +49,27 @@ pub enum AccessError {
     /// The system ledger has rejected the request to this owner.
     #[error("{0} offers no such topics: `waybill access` lists what is offered")]
     NoSuchOffer(OrgId),
+    /// The name or the label in a request for an unoffered topic is invalid.
+    #[error("{0}")]
+    InvalidRequest(String),
+    /// We may ask this owner only for what it offers.
+    #[error("{0} can be asked only for what it offers, because it is in the core or does not accept us")]
+    NotItsInviter(OrgId),
+    /// The system ledger has rejected the request for an unoffered topic.
+    #[error("{0} is granted to us already, or too many of our requests are open: see `waybill access`")]
+    AskRejected(FullName),
+    /// There is no such request to take back.
+    #[error("we have not asked for {0}: `waybill access` lists the requests")]
+    NotAsked(String),
+    /// The request is for more than a new topic, and the operator has not confirmed what it would give.
+    #[error("nothing is shared yet. {} To share it, confirm the plan {}", .0.warnings.join(" "), .0.plan)]
+    Unconfirmed(Sharing),
+    /// The requested topic could not be created.
+    #[error("nothing is shared, because the topic was not created: {0}")]
+    NotCreated(ChangeError),
+    /// What waits for the partner to join could not be cancelled.
+    #[error(transparent)]
+    Terms(#[from] TermsError),
     /// There is no such request.
     #[error("{partner} has not asked to {verb} {topics}: `waybill access grant` needs no request")]
     NothingToApprove {

@@ -8,6 +8,7 @@ use crate::dispatch::{Call, Encoded, Format, Request};
 use crate::operations::access::describe;
 use crate::partners::verb;
 use crate::reply::{JSON, Refused, Reply, TEXT, json, text, typed};
+use crate::terms::Promised;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -76,6 +77,9 @@ struct AskedAccess {
     asked: String,
     purpose: String,
     declined: Option<String>,
+    /// `files` or `records` if the topic is not offered. The purpose is then the asker's label for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -96,6 +100,8 @@ struct Listed {
     reserved: Vec<String>,
     /// This organisation's changes that are not yet in force everywhere.
     pending: Vec<Pending>,
+    /// What invited partners get when they join.
+    promised: Vec<Promised>,
 }
 
 /// How many topics a line of the table names.
@@ -223,6 +229,7 @@ fn listed(ledgers: &Ledgers) -> Listed {
         asked: utc(made.asked_ms),
         purpose: made.purpose.clone(),
         declined: made.declined.clone(),
+        content: made.unoffered.map(|content| content.to_string()),
     });
     let (reserved, others): (Vec<_>, Vec<_>) =
         ledgers.organisation().names().into_iter().partition(|(_, target)| target.is_reserved_by(&ledgers.org));
@@ -237,6 +244,7 @@ fn listed(ledgers: &Ledgers) -> Listed {
         names: names.collect(),
         reserved: reserved.into_iter().map(|(name, _)| name).collect(),
         pending: Vec::new(),
+        promised: Vec::new(),
     }
 }
 
@@ -248,6 +256,7 @@ pub(in crate::operations) async fn tell(call: Call) -> Reply {
         listed.granted = granted(call.ledgers());
         listed.unaccepted = unaccepted(call.ledgers());
         listed.pending = pending(call.ledgers()).await;
+        listed.promised = Promised::all(&call.broker);
     } else {
         // Local names are private to the organisation.
         listed.names.clear();
@@ -282,7 +291,8 @@ const PENDING: Columns<4> = Columns([
 ]);
 
 fn as_text(listed: &Listed) -> String {
-    let Listed { organisation, granted, rules, unaccepted, offers, requests, names, reserved, pending } = listed;
+    let Listed { organisation, granted, rules, unaccepted, offers, requests, names, reserved, pending, promised } =
+        listed;
     let mut out = String::new();
     if !granted.is_empty() {
         let _ = writeln!(out, "{}", GRANTED.heading());
@@ -309,9 +319,10 @@ fn as_text(listed: &Listed) -> String {
     if !requests.is_empty() {
         let _ = writeln!(out, "\n{}", REQUESTS.heading());
     }
-    for AskedAccess { partner, owner, topics, access, asked, purpose, declined } in requests {
+    for AskedAccess { partner, owner, topics, access, asked, purpose, declined, content } in requests {
         let topics = format!("{owner}.{topics}");
         out += &REQUESTS.row([partner, access, &topics, asked, &plain(purpose)]);
+        out.extend(content.iter().map(|content| format!(" (for {content})")));
         let _ = match declined {
             Some(reason) => writeln!(out, " (declined: {})", plain(reason)),
             None => writeln!(out),
@@ -319,6 +330,9 @@ fn as_text(listed: &Listed) -> String {
     }
     if !rules.is_empty() {
         let _ = writeln!(out, "\nRULES FOR PARTNERS\n{}", rules.join("\n"));
+    }
+    for Promised { partner, expires, terms } in promised {
+        let _ = writeln!(out, "\nWHEN {partner} JOINS WITH ITS CODE, WHICH EXPIRES AT {expires}\n{}", terms.join("\n"));
     }
     if !unaccepted.is_empty() {
         let _ = writeln!(out, "\n{}", UNACCEPTED.heading());

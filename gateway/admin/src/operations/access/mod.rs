@@ -3,20 +3,27 @@
 mod error;
 pub(super) mod listing;
 mod names;
+pub(super) mod unoffered;
 
 pub use error::AccessError;
 pub use listing::{ListAccess, ListPermissions};
+pub use unoffered::{PreviewSharing, Sharing, preview_sharing};
 
 use crate::dispatch::{AdminCommand, Applying, Authorised, with_fields};
 use crate::partners::verb;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_broker::access::rules::{check_partner, replaced};
+use waybill_broker::access::Session;
+use waybill_broker::access::rules::{cancel_waiting, check_partner, replaced};
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::full_name::FullName;
+use waybill_ledger::organisation::terms::Term;
 use waybill_ledger::state_machine::Unaccepted;
+use waybill_node::joining::terms;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::lookup::{self, LookupError, Meant};
 use waybill_node::names::{Naming, events_topic};
@@ -25,7 +32,8 @@ use waybill_node::registry;
 use waybill_observe::detector::Signal;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::{
-    AccessRequest, AlterAccess, AskAccess, DeclineAccess, Grant, OfferTo, OfferTopics, PartnerOperation, TopicPattern,
+    AccessRequest, AlterAccess, AskAccess, DeclineAccess, Grant, OfferTo, OfferTopics, PartnerOperation, TopicContent,
+    TopicPattern,
 };
 use waybill_types::calendar::{parse_utc, utc};
 use waybill_types::entry::{Consent, SystemChange};
@@ -88,7 +96,27 @@ pub enum AccessChange {
         /// What the access is needed for.
         purpose: String,
     },
-    /// Allow what a partner has asked for.
+    /// Ask a partner that we have invited to share a topic that it does not offer, and may have yet to create.
+    AskToShare {
+        /// The topic's owner.
+        owner: String,
+        /// The owner's name for the topic.
+        topic: String,
+        /// What people call the topic.
+        label: String,
+        /// Whether the topic is to carry files, instead of records.
+        files: bool,
+    },
+    /// Take back a request of ours.
+    TakeBack {
+        /// The topics' owner.
+        owner: String,
+        /// The requested topics.
+        topics: String,
+        /// Whether the request was for write access.
+        write: bool,
+    },
+    /// Allow what a partner has asked for. If that is a topic which we do not offer, create it first.
     Approve {
         /// The partner that asked.
         partner: String,
@@ -98,6 +126,9 @@ pub enum AccessChange {
         write: bool,
         /// When access expires, if ever: 2027-01-31, optionally with a time.
         until: Option<String>,
+        /// The [plan](Sharing::plan) that the operator has confirmed, where the request needs that.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        as_shown: Option<String>,
     },
     /// Decline what a partner has asked for.
     Decline {
@@ -151,6 +182,8 @@ impl AdminCommand for AccessChange {
             Self::Offer { topics, .. } => ("access", "offer", topics),
             Self::Withdraw { topics, .. } => ("access", "withdraw", topics),
             Self::Ask { topics, .. } => ("access", "ask", topics),
+            Self::AskToShare { topic, .. } => ("access", "ask", topic),
+            Self::TakeBack { topics, .. } => ("access", "take-back", topics),
             Self::Approve { topics, .. } => ("access", "approve", topics),
             Self::Decline { topics, .. } => ("access", "decline", topics),
             Self::Consent { topic, .. } => ("access", "consent", topic),
@@ -158,14 +191,15 @@ impl AdminCommand for AccessChange {
             Self::Free { name } => ("name", "free", name),
             Self::Name { name, .. } => ("name", "bind", name),
         };
-        let fields = ["partner", "owner", "topic", "read", "write", "until", "purpose", "reason", "withdraw"];
+        let fields =
+            ["partner", "owner", "topic", "read", "write", "until", "purpose", "label", "files", "reason", "withdraw"];
         Some(with_fields(Change::new(resource, action, name), self, &fields))
     }
 
     fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<Self::Error> {
         Box::pin(async move {
             let changes_rules = matches!(self, Self::Grant { .. } | Self::Revoke { .. } | Self::Approve { .. });
-            let done = change_access(&broker.naming, self).await?;
+            let done = change_access(&broker, &session, self).await?;
             if changes_rules {
                 session.count(None, Signal::PermissionChanges, 1);
             }
@@ -182,8 +216,8 @@ struct Proposal {
 }
 
 /// Applies an operator's change, and describes the result.
-async fn change_access(naming: &Naming, change: AccessChange) -> Result<String, AccessError> {
-    let ledgers = &naming.ledgers;
+async fn change_access(broker: &Arc<Broker>, session: &Session, change: AccessChange) -> Result<String, AccessError> {
+    let Broker { naming, ledgers, .. } = &**broker;
     let proposal = match change {
         AccessChange::Grant { partner, topics, write, until } => {
             grant(ledgers, organisation(partner)?, own(ledgers, &topics), operation(write), until)?
@@ -191,7 +225,7 @@ async fn change_access(naming: &Naming, change: AccessChange) -> Result<String, 
         AccessChange::Revoke { partner, topics, read, write } => {
             let operations = [read.then_some(PartnerOperation::Read), write.then_some(PartnerOperation::Write)];
             let operations: Vec<_> = operations.into_iter().flatten().collect();
-            revoke(ledgers, &organisation(partner)?, &own(ledgers, &topics), &operations)?
+            return revoke(ledgers, &organisation(partner)?, &own(ledgers, &topics), &operations).await;
         }
         AccessChange::Offer { topics, description, partner } => {
             addressed(ledgers, partner, offer(ledgers, topics, description)?)?
@@ -207,8 +241,20 @@ async fn change_access(naming: &Naming, change: AccessChange) -> Result<String, 
             let topics = TopicPattern::from(&*topics);
             ask(ledgers, AccessRequest { owner, topics, operation: operation(write) }, purpose)?
         }
-        AccessChange::Approve { partner, topics, write, until } => {
-            approve(ledgers, organisation(partner)?, own(ledgers, &topics), operation(write), until)?
+        AccessChange::AskToShare { owner, topic, label, files } => {
+            unoffered::ask(ledgers, FullName { owner: organisation(owner)?, name: topic }, label, files)?
+        }
+        AccessChange::TakeBack { owner, topics, write } => {
+            let topics = TopicPattern::from(&*topics);
+            let request = AccessRequest { owner: organisation(owner)?, topics, operation: operation(write) };
+            return take_back(ledgers, request).await;
+        }
+        AccessChange::Approve { partner, topics, write, until, as_shown } => {
+            let asked = Asked::find(ledgers, organisation(partner)?, &topics, operation(write))?;
+            match asked.unoffered {
+                Some(_) => return unoffered::share(broker, session, asked, until, as_shown).await,
+                None => grant(ledgers, asked.partner, asked.topics, operation(write), until)?,
+            }
         }
         AccessChange::Decline { partner, topics, write, reason } => {
             decline(ledgers, organisation(partner)?, own(ledgers, &topics), operation(write), reason)
@@ -292,25 +338,42 @@ fn ask(ledgers: &Ledgers, request: AccessRequest, purpose: String) -> Result<Pro
     Ok(Proposal {
         done: format!("{} has been asked: `waybill access` shows the status of the request", request.owner),
         rejected: AccessError::NoSuchOffer(request.owner.clone()),
-        change: SystemChange::AskAccess(AskAccess { request, purpose: Some(purpose) }),
+        change: SystemChange::AskAccess(AskAccess { request, purpose: Some(purpose), unoffered: None }),
     })
 }
 
-fn approve(
-    ledgers: &Ledgers,
+/// Takes back a request, whether it is on the system ledger or still waits for its owner to join.
+async fn take_back(ledgers: &Ledgers, request: AccessRequest) -> Result<String, AccessError> {
+    let AccessRequest { owner, topics, operation } = &request;
+    let is_meant = |term: &Term| matches!(term, Term::Ask { topic, .. } if *topics == TopicPattern::Literal(topic.clone()) && *operation == PartnerOperation::Read);
+    let was_waiting = terms::cancel(ledgers, owner, is_meant).await? > 0;
+    let done = format!("the request for {owner}.{topics} is taken back");
+    let rejected = AccessError::NotAsked(format!("{owner}.{topics}"));
+    if !ledgers.system().access_requests().any(|(asker, other, _)| *asker == ledgers.org && *other == request) {
+        return if was_waiting { Ok(done) } else { Err(rejected) };
+    }
+    let change = SystemChange::AskAccess(AskAccess { request, purpose: None, unoffered: None });
+    order(ledgers, Proposal { change, done, rejected }).await
+}
+
+/// A partner's request to us.
+struct Asked {
     partner: OrgId,
     topics: TopicPattern,
-    operation: PartnerOperation,
-    until: Option<String>,
-) -> Result<Proposal, AccessError> {
-    let system = ledgers.system();
-    let is_asked = system.access_requests().any(|(asker, request, _)| {
-        (asker, &request.owner, &request.topics, request.operation) == (&partner, &ledgers.org, &topics, operation)
-    });
-    if !is_asked {
-        return Err(AccessError::NothingToApprove { partner, verb: verb(operation), topics });
+    /// See [`AskAccess::unoffered`].
+    unoffered: Option<TopicContent>,
+}
+
+impl Asked {
+    /// Finds the request that an operator has named.
+    fn find(ledgers: &Ledgers, partner: OrgId, topics: &str, operation: PartnerOperation) -> Result<Self, AccessError> {
+        let system = ledgers.system();
+        let meant = AccessRequest { owner: ledgers.org.clone(), topics: own(ledgers, topics), operation };
+        match system.access_requests().find(|(asker, request, _)| **asker == partner && **request == meant) {
+            Some((.., made)) => Ok(Asked { partner, topics: meant.topics, unoffered: made.unoffered }),
+            None => Err(AccessError::NothingToApprove { partner, verb: verb(operation), topics: meant.topics }),
+        }
     }
-    grant(ledgers, partner, topics, operation, until)
 }
 
 fn grant(
@@ -377,36 +440,41 @@ fn if_unaccepted(ledgers: &Ledgers, partner: &OrgId, topics: &TopicPattern) -> S
     format!("\n{partner} {why}: ask its operator to run `waybill partner accept {owner}`")
 }
 
-fn revoke(
+/// Ends the grants that are in force, those that are queued, and those that wait for the partner to join.
+async fn revoke(
     ledgers: &Ledgers,
     partner: &OrgId,
     topics: &TopicPattern,
     operations: &[PartnerOperation],
-) -> Result<Proposal, AccessError> {
+) -> Result<String, AccessError> {
     let allows = |rule: &Grant| {
         let is_for_it = rule.partner.as_ref().is_none_or(|named| named == partner);
         let overlaps = rule.topics.intersection(topics).is_some();
         let has_ended = rule.until_ms.is_some_and(|until_ms| until_ms <= ledgers.now_ms());
         rule.allow && is_for_it && overlaps && operations.contains(&rule.operation) && !has_ended
     };
-    let rules = ledgers.system().grants_of(&ledgers.org).into_iter().filter(allows);
+    // The terms are read first, so that a grant which takes effect meanwhile is found at least once.
+    let mut rules = BTreeSet::from_iter(terms::waiting_grants(ledgers));
+    rules.extend(ledgers.system().after_queued().grants_of(&ledgers.org));
     // `revoke globex 'lab-*'` ends the grant of lab-results too.
-    let (removed, wider): (Vec<_>, Vec<_>) =
-        rules.partition(|rule| rule.partner.is_some() && topics.covers(&rule.topics));
+    let (ended, wider): (Vec<_>, Vec<_>) =
+        rules.into_iter().filter(allows).partition(|rule| rule.partner.is_some() && topics.covers(&rule.topics));
     if let Some(rule) = wider.first() {
         // Removing only the narrow rule would look like a revocation, but the partner would keep its access.
         return Err(AccessError::WiderRule { partner: partner.clone(), rule: describe(rule) });
     }
-    if removed.is_empty() {
+    if ended.is_empty() {
         return Err(AccessError::NothingToRevoke { partner: partner.clone(), topics: topics.clone() });
     }
-    let verbs = operations.iter().filter(|it| removed.iter().any(|rule| rule.operation == **it)).map(|it| verb(*it));
-    let verbs = verbs.collect::<Vec<_>>().join(" or ");
-    Ok(Proposal {
-        done: format!("{partner} may no longer {verbs} {}.{topics}; it keeps what it has received", ledgers.org),
-        rejected: AccessError::RuleRejected,
-        change: SystemChange::AlterAccess(AlterAccess { removed, added: Vec::new() }),
-    })
+    let verbs = operations.iter().filter(|it| ended.iter().any(|rule| rule.operation == **it)).map(|it| verb(*it));
+    let what = format!("{} {}.{topics}", verbs.collect::<Vec<_>>().join(" or "), ledgers.org);
+    let removed = cancel_waiting(ledgers, ended).await.map_err(AccessError::NotOrdered)?;
+    if removed.is_empty() {
+        return Ok(format!("{partner} will not be allowed to {what} when it joins"));
+    }
+    let done = format!("{partner} may no longer {what}; it keeps what it has received");
+    let change = SystemChange::AlterAccess(AlterAccess { removed, added: Vec::new() });
+    order(ledgers, Proposal { change, done, rejected: AccessError::RuleRejected }).await
 }
 
 /// A rule in words, such as `globex may read lab-*`.

@@ -1,6 +1,6 @@
 //! This module defines the file that `waybill apply` reads, and applies it.
 //!
-//! The file declares partners, topics, grants, budgets, feeds, ACLs and quotas. It is compared with the node's current
+//! The file declares partners, topics, grants, budgets, feeds, requests, ACLs and quotas. It is compared with the node's current
 //! state, and the differences become steps.
 //!
 //! ```text
@@ -17,6 +17,7 @@
 //! | `wanted` | a file with its templates filled in, and validated |
 //! | `plan` | the steps from one state to another |
 //! | `step` | one change, and its words |
+//! | `terms` | what a file gives a partner that has yet to join |
 //! | `state` | the node's report of its current state |
 //! | `steps` | the node's code that takes a step |
 
@@ -26,6 +27,7 @@ mod size;
 pub(super) mod state;
 mod step;
 pub(super) mod steps;
+pub(super) mod terms;
 #[cfg(test)]
 mod tests;
 mod wanted;
@@ -34,6 +36,7 @@ pub use plan::Plan;
 pub use size::check_text_size;
 pub use state::{Current, ShowDeclaration};
 pub use step::Step;
+pub use terms::ChangeTerms;
 pub use wanted::{DeclarationError, Wanted};
 
 use serde::{Deserialize, Serialize};
@@ -62,6 +65,9 @@ pub struct Declaration {
     /// How we read topics.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub feed: Vec<FeedEntry>,
+    /// The topics that we ask the partner to share. Only a partner or a template has this field.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ask: Vec<AskEntry>,
     /// What our users may do.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub acl: Vec<AclEntry>,
@@ -156,6 +162,19 @@ pub struct FeedEntry {
     /// Whether consumers get the header with the sender.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sender_header: bool,
+}
+
+/// A request, as `waybill access ask --label` makes it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AskEntry {
+    /// The partner's name for the topic, or the topic's full name.
+    pub topic: String,
+    /// What people call the topic.
+    pub label: String,
+    /// Whether the topic is to carry files, instead of records.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub files: bool,
 }
 
 /// Kafka's ACLs of one user on one resource.

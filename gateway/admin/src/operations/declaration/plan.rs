@@ -1,14 +1,16 @@
 //! Plans the steps that take a node from its current state to the state that a file declares.
 
 use super::state::Current;
+use super::terms::wanted_terms;
 use super::wanted::{DeclarationError, Wanted};
-use super::{Step, TopicEntry};
+use super::{ChangeTerms, Step, TopicEntry};
 use crate::operations::access::describe;
 use crate::operations::feeds::FeedCommand;
 use crate::operations::partners::PartnerCommand;
 use crate::wire::Hex;
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_ledger::organisation::partners::Limit;
+use waybill_ledger::organisation::terms::Term;
 use waybill_ledger::organisation::{QuotaChange, QuotaEntity, QuotaKey};
 use waybill_node::feeds::Expectation;
 use waybill_node::policy::settings::{MIN_INSYNC, no_effect};
@@ -21,6 +23,8 @@ use waybill_types::{Digest, OrgId};
 pub struct Plan {
     /// The organisations to invite.
     pub invite: Vec<OrgId>,
+    /// For some of those, the steps that give the new invitation its terms. They must be taken in their order.
+    pub terms: BTreeMap<OrgId, Vec<Step>>,
     /// The organisations whose invitations are to be withdrawn.
     pub withdraw: Vec<String>,
     /// The steps, in stages. The [groups](Plan::groups) within a stage may be taken in any order, but depend on the
@@ -75,6 +79,8 @@ impl Plan {
         planner.topics();
         planner.grants();
         planner.feeds();
+        planner.requests();
+        planner.terms();
         planner.acls_and_quotas();
         Ok(planner.plan)
     }
@@ -90,14 +96,17 @@ impl Plan {
     /// Identifies these changes at this organisation.
     pub fn digest(&self, organisation: &str) -> Digest {
         let invited = Vec::from_iter(self.invite.iter().map(OrgId::as_str));
-        let all = (organisation, invited, &self.withdraw, &self.stages);
+        let terms = Vec::from_iter(self.terms.values());
+        let all = (organisation, invited, terms, &self.withdraw, &self.stages);
         let json = serde_json::to_vec(&all).expect("steps are plain data, as which they are sent");
         Hasher::digest(b"waybill-apply", &json)
     }
 
     /// How many changes it has.
     pub fn count(&self) -> usize {
-        self.invite.len() + self.withdraw.len() + self.stages.iter().map(Vec::len).sum::<usize>()
+        self.invite.len()
+            + self.withdraw.len()
+            + self.stages.iter().chain(self.terms.values()).map(Vec::len).sum::<usize>()
     }
 }
 
@@ -136,7 +145,9 @@ impl Planner<'_> {
                 ));
                 continue;
             }
-            let reason = if current.invited.contains(org.as_str()) {
+            let reason = if current.takes_terms && current.open_codes.contains(org.as_str()) {
+                format!("has not joined yet. If its code is lost: waybill invite {org}, and then run this again")
+            } else if current.invited.contains(org.as_str()) {
                 format!("has not joined yet, so its grants wait. If its code is lost: waybill invite {org}")
             } else if current.removed.contains(org.as_str()) {
                 format!(
@@ -145,6 +156,9 @@ impl Planner<'_> {
                 )
             } else {
                 self.plan.invite.push(org.clone());
+                if current.takes_terms {
+                    continue;
+                }
                 "gets its grants when it has joined, and this is run again".to_owned()
             };
             self.plan.waiting.push(format!("{org} {reason}"));
@@ -268,11 +282,13 @@ impl Planner<'_> {
             if gone != (None, None) {
                 self.prune(Stage::Removals, step(topic, gone.0, gone.1));
             }
+            let is_partners = topic.split_once('.').is_some_and(|(owner, _)| self.current.in_network.contains(owner));
             let exists = self.current.readable.contains(topic) || wanted.topics.contains_key(topic);
+            let can_be_set = exists || is_partners && self.current.takes_terms;
             let is_awaited = |org: &OrgId| !self.has_joined(org) && topic.split('.').next() == Some(org.as_str());
             match new {
                 (None, None) => {}
-                (expects, sender_header) if exists => self.add(Stage::Feeds, step(topic, expects, sender_header)),
+                (expects, sender_header) if can_be_set => self.add(Stage::Feeds, step(topic, expects, sender_header)),
                 _ if wanted.partners.keys().any(is_awaited) => {}
                 _ if topic.split_once('.').is_some_and(|(owner, _)| !self.current.in_network.contains(owner)) => {
                     self.plan.refused.push(format!("feed {topic} is neither a topic of ours, nor a known partner's"));
@@ -281,6 +297,61 @@ impl Planner<'_> {
                     .plan
                     .waiting
                     .push(format!("feed {topic} waits until there is such a topic, and it is shared with us")),
+            }
+        }
+    }
+
+    fn requests(&mut self) {
+        let Planner { wanted, current, .. } = *self;
+        let now = std::mem::take(&mut self.now.asks);
+        for (topic, asked @ (label, has_files)) in &wanted.asks {
+            let granted = current.granted_to_us.get(topic.owner.as_str()).into_iter().flatten();
+            let is_shared = granted.into_iter().any(|topics| TopicPattern::from(&**topics).matches(&topic.name));
+            if !current.takes_terms {
+                self.plan
+                    .waiting
+                    .push(format!("the request for {topic} waits for rules 0.5: see `waybill network rules`"));
+            } else if now.get(topic) == Some(asked) && current.declined.contains(&topic.to_string()) {
+                self.plan
+                    .waiting
+                    .push(format!("{} has declined to share {}: see `waybill access`", topic.owner, topic.name));
+            } else if self.has_joined(&topic.owner) && !is_shared && now.get(topic) != Some(asked) {
+                self.add(Stage::Feeds, Step::Ask(Hex(topic.clone()), label.clone(), *has_files));
+            }
+        }
+        for topic in now.into_keys().filter(|topic| !wanted.asks.contains_key(topic)) {
+            self.prune(Stage::Removals, Step::TakeBack(Hex(topic)));
+        }
+    }
+
+    /// Plans the terms of invitations. A partner that has just joined may still have some, which only pruning concerns:
+    /// the other steps replace those that the file has.
+    fn terms(&mut self) {
+        let Planner { wanted, current, .. } = *self;
+        if !current.takes_terms {
+            return;
+        }
+        let invited = BTreeSet::from_iter(self.plan.invite.iter().cloned());
+        let excepted = exceptions(wanted);
+        let open = current.open_codes.iter().chain(current.terms.keys()).flat_map(|name| OrgId::new(name));
+        let open = Vec::from_iter(open.filter(|org| !self.plan.withdraw.contains(&org.to_string())));
+        for (partner, terms) in wanted_terms(wanted, invited.iter().chain(&open), current.now_ms) {
+            let before = current.terms.get(partner.as_str()).into_iter().flatten();
+            let before = BTreeSet::from_iter(before.map(|Hex(term)| term.clone()));
+            let steps = |terms, cancels| ChangeTerms::of(&partner, terms, cancels).into_iter().map(Step::Terms);
+            let subjects = BTreeSet::from_iter(terms.iter().map(Term::subject));
+            let unlisted = before.iter().filter(|term| !subjects.contains(&term.subject())).cloned();
+            let (lifted, cancelled): (Vec<_>, Vec<_>) = unlisted.partition(Term::is_denial);
+            steps(cancelled, true).for_each(|step| self.prune(Stage::Denials, step));
+            steps(lifted, true).for_each(|step| self.prune(Stage::Lifts, step));
+
+            let added = Vec::from_iter(terms.difference(&before).cloned());
+            if invited.contains(&partner) {
+                self.plan.terms.insert(partner.clone(), steps(added, false).collect());
+            } else if !self.has_joined(&partner) && !excepted.contains_key(&partner) {
+                let (denials, others): (Vec<_>, Vec<_>) = added.into_iter().partition(Term::is_denial);
+                steps(denials, false).for_each(|step| self.add(Stage::Denials, step));
+                steps(others, false).for_each(|step| self.add(Stage::Partners, step));
             }
         }
     }

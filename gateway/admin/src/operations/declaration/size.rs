@@ -4,7 +4,7 @@
 //! partners with 200 entries each.
 
 use super::wanted::PLACEHOLDER;
-use super::{AclEntry, Declaration, FeedEntry, GrantEntry, QuotaEntry, TopicEntry};
+use super::{AclEntry, AskEntry, Declaration, FeedEntry, GrantEntry, QuotaEntry, TopicEntry};
 use std::collections::BTreeMap;
 use waybill_protocol::text::grouped;
 
@@ -75,6 +75,9 @@ impl Size {
         for FeedEntry { topic, every, by, from, zone, days, holidays, .. } in &part.feed {
             size.add(1, [every, by, from, zone].into_iter().flatten().chain([topic]));
             days.iter().chain(holidays).for_each(|day| size.add(1, [day]));
+        }
+        for AskEntry { topic, label, .. } in &part.ask {
+            size.add(1, [topic, label]);
         }
         for AclEntry { user, resource, name, operations, host, .. } in &part.acl {
             size.add(operations.len().max(1), [name, host].into_iter().flatten().chain([user, resource]));

@@ -2,23 +2,26 @@
 
 use super::steps::grants_per_step;
 use super::wanted::{DEFAULT_ENTITY, USER_PREFIX};
-use super::{Access, AclEntry, Budget, Declaration, FeedEntry, GrantEntry, QuotaEntry, TopicEntry};
+use super::{Access, AclEntry, AskEntry, Budget, Declaration, FeedEntry, GrantEntry, QuotaEntry, TopicEntry};
 use crate::dispatch::{Call, Question, Request};
 use crate::feeds::lasting_name;
 use crate::reply::Refused;
+use crate::wire::Hex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use waybill_broker::access::Session;
 use waybill_broker::access::rules::Rule;
 use waybill_broker::broker::Broker;
+use waybill_ledger::organisation::partners::Limit;
+use waybill_ledger::organisation::terms::Term;
 use waybill_ledger::organisation::{ACL_WILDCARD, Acl, PatternKind, QuotaKey};
 use waybill_ledger::state_machine::{Topic, described_by};
-use waybill_node::feeds::{self, Expectation};
+use waybill_node::feeds::{Expectation, FeedTopic};
+use waybill_node::joining::terms;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::policy::settings;
 use waybill_types::OrgId;
-use waybill_types::access::{Grant, PartnerOperation};
+use waybill_types::access::{Grant, PartnerOperation, TopicContent};
 use waybill_types::calendar::utc;
 
 /// Shows the node's state in the form of a file for `waybill apply`.
@@ -34,7 +37,7 @@ impl Question for ShowDeclaration {
 /// What a plan needs to know of a node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Current {
-    /// The current state, as `--export` writes it.
+    /// What is in force, in the form of a file.
     pub declaration: Declaration,
     /// The node's organisation.
     pub organisation: String,
@@ -52,6 +55,21 @@ pub struct Current {
     /// which does not know that step.
     #[serde(default)]
     pub grants_per_step: usize,
+    /// Whether the network's rules allow terms, requests for unoffered topics, and feeds whose topics have yet to come.
+    #[serde(default)]
+    pub takes_terms: bool,
+    /// The invited organisations to whose invitations this node can add terms.
+    #[serde(default)]
+    pub open_codes: BTreeSet<String>,
+    /// What waits for each partner to join.
+    #[serde(default)]
+    pub terms: BTreeMap<String, Vec<Hex<Term>>>,
+    /// For each partner, the topics and patterns that it lets us read by name.
+    #[serde(default)]
+    pub granted_to_us: BTreeMap<String, Vec<String>>,
+    /// The full names of the topics for which our request has been declined.
+    #[serde(default)]
+    pub declined: BTreeSet<String>,
 }
 
 pub(in crate::operations) async fn show(call: Call) -> Result<Current, Refused> {
@@ -71,7 +89,10 @@ fn current(broker: &Broker, session: &Session) -> Current {
     let (present, removed): (Vec<_>, Vec<_>) = others.partition(|org| roster.part(org).is_some());
     let codes = broker.invitations.all().into_iter().filter(|it| it.is_open(now_ms)).map(|it| it.invitation.org);
     let applications = broker.proposals.pending().into_iter().map(|it| it.filed.proposal.subject().clone());
-    let invited: BTreeSet<_> = codes.chain(applications).filter(|org| roster.part(org).is_none()).collect();
+    let open_codes = terms::open_codes(ledgers, &broker.invitations);
+    let waiting = terms::waiting(ledgers, &broker.invitations);
+    let invited = codes.chain(applications).chain(waiting.keys().cloned());
+    let invited: BTreeSet<_> = invited.filter(|org| roster.part(org).is_none()).collect();
 
     let is_partner = |org: &&OrgId| system.response(us, org).is_some();
     let mut partners: BTreeMap<OrgId, Declaration> = present
@@ -82,20 +103,32 @@ fn current(broker: &Broker, session: &Session) -> Current {
         .map(|org| (org.clone(), Declaration::default()))
         .collect();
     for (org, limit) in ledgers.organisation().partners().limits.iter().filter(|(org, _)| roster.part(org).is_some()) {
-        let budget = Budget { bytes: limit.bytes.map(|bytes| bytes.to_string()), partitions: limit.partitions };
-        partners.entry(org.clone()).or_default().budget = Some(budget);
+        partners.entry(org.clone()).or_default().budget = Some(limit.into());
     }
     let mut file = Declaration { feed: feed_entries(ledgers), quota: quota_entries(ledgers), ..Declaration::default() };
     for rule in session.rules() {
         match rule {
             Rule::User(acl) => add_acl(&mut file.acl, acl),
-            Rule::Partner(Grant { topics, partner, operation, allow, until_ms }) => {
-                let access = if operation == PartnerOperation::Read { Access::Read } else { Access::Write };
-                let entry = GrantEntry { topics: topics.to_string(), access, until: until_ms.map(utc), deny: !allow };
-                partner.map_or(&mut file.grant, |org| &mut partners.entry(org).or_default().grant).push(entry);
+            Rule::Partner(grant) => {
+                let entry = GrantEntry::from(&grant);
+                grant.partner.map_or(&mut file.grant, |org| &mut partners.entry(org).or_default().grant).push(entry);
             }
         }
     }
+    let mut declined = BTreeSet::new();
+    for (_, request, made) in system.access_requests().filter(|(asker, ..)| *asker == us) {
+        let Some(content) = made.unoffered.filter(|_| roster.part(&request.owner).is_some()) else { continue };
+        let topic = format!("{}.{}", request.owner, request.topics);
+        declined.extend(made.declined.as_ref().map(|_| topic.clone()));
+        let entry = AskEntry { topic, label: made.purpose.clone(), files: content == TopicContent::Files };
+        partners.entry(request.owner.clone()).or_default().ask.push(entry);
+    }
+    let lets_us_read = |grant: &Grant| {
+        let is_in_force = grant.until_ms.is_none_or(|until_ms| now_ms < until_ms);
+        grant.allow && grant.partner.as_ref() == Some(us) && grant.operation == PartnerOperation::Read && is_in_force
+    };
+    let granted_by = |owner| system.grants_of(owner).into_iter().filter(lets_us_read).map(|it| it.topics.to_string());
+    let granted_to_us = present.iter().map(|owner| (owner.to_string(), granted_by(owner).collect())).collect();
     let topics = || system.topics().filter(|topic| described_by(&topic.name).is_none());
     file.topic = topics().filter(|topic| topic.owner == *us).map(|topic| topic_entry(topic)).collect();
     file.topic.sort_by(|left, right| left.name.cmp(&right.name));
@@ -110,7 +143,35 @@ fn current(broker: &Broker, session: &Session) -> Current {
         removed: removed.into_iter().map(OrgId::to_string).collect(),
         invited: invited.iter().map(OrgId::to_string).collect(),
         grants_per_step: grants_per_step(ledgers),
-        readable: readable.map(|topic| lasting_name(ledgers, topic)).collect(),
+        readable: readable.map(|topic| lasting_name(ledgers, &topic.full_name())).collect(),
+        takes_terms: system.rules().know_terms(),
+        open_codes: open_codes.keys().map(OrgId::to_string).collect(),
+        terms: waiting
+            .iter()
+            .map(|(org, it)| (org.to_string(), it.waiting.iter().cloned().map(Hex).collect()))
+            .collect(),
+        granted_to_us,
+        declined,
+    }
+}
+
+impl From<&Grant> for GrantEntry {
+    fn from(Grant { topics, operation, allow, until_ms, .. }: &Grant) -> Self {
+        let access = if *operation == PartnerOperation::Read { Access::Read } else { Access::Write };
+        GrantEntry { topics: topics.to_string(), access, until: until_ms.map(utc), deny: !allow }
+    }
+}
+
+impl From<&Limit> for Budget {
+    fn from(limit: &Limit) -> Self {
+        Budget { bytes: limit.bytes.map(|bytes| bytes.to_string()), partitions: limit.partitions }
+    }
+}
+
+impl FeedEntry {
+    pub(super) fn new(topic: String, expectation: Expectation, sender_header: bool) -> Self {
+        let Expectation { every, by, from, zone, days, holidays } = expectation;
+        FeedEntry { topic, every, by, from, zone, days, holidays, sender_header }
     }
 }
 
@@ -126,15 +187,11 @@ fn topic_entry(topic: &Topic) -> TopicEntry {
 }
 
 fn feed_entries(ledgers: &Ledgers) -> Vec<FeedEntry> {
-    let system = ledgers.system();
-    let entry = |topic: &Arc<Topic>| {
-        let expects = feeds::expecting(ledgers, topic.id).map(|it| it.expectation);
-        let Expectation { every, by, from, zone, days, holidays } = expects.unwrap_or_default();
-        let sender_header = feeds::has_sender_header(ledgers, topic.id);
-        let topic = lasting_name(ledgers, topic);
-        FeedEntry { topic, every, by, from, zone, days, holidays, sender_header }
+    let entry = |feed: FeedTopic| {
+        let expectation = feed.expecting(ledgers).map(|it| it.expectation).unwrap_or_default();
+        FeedEntry::new(lasting_name(ledgers, &feed.name), expectation, feed.has_sender_header(ledgers))
     };
-    let mut all: Vec<_> = feeds::all(ledgers).into_iter().filter_map(|id| system.topic(id)).map(entry).collect();
+    let mut all: Vec<_> = FeedTopic::all(ledgers).into_iter().map(entry).collect();
     all.sort_by(|left, right| left.topic.cmp(&right.topic));
     all
 }

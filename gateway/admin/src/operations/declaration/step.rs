@@ -1,18 +1,21 @@
 //! Defines the steps of a plan for `waybill apply`, and puts them into words.
 
-use super::TopicEntry;
 use super::wanted::DEFAULT_ENTITY;
+use super::{ChangeTerms, TopicEntry};
 use crate::dispatch::{Encoded, Request};
 use crate::operations::access::describe;
 use crate::operations::feeds::FeedCommand;
 use crate::operations::partners::PartnerCommand;
+use crate::terms::describe_budget;
 use crate::wire::Hex;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use waybill_ledger::full_name::FullName;
+use waybill_ledger::organisation::partners::Limit;
 use waybill_ledger::organisation::{Acl, PatternKind, QuotaChange, QuotaEntity, QuotaKey};
 use waybill_node::feeds::Expectation;
 use waybill_protocol::text::{plain, size};
-use waybill_types::access::{AlterAccess, Grant};
+use waybill_types::access::{AlterAccess, Grant, TopicContent};
 use waybill_types::plural::count;
 
 /// A single change. The node makes it just as it would for the equivalent command or Kafka request.
@@ -36,6 +39,12 @@ pub enum Step {
     Budget(PartnerCommand),
     /// Changes how we read a topic.
     Feed(FeedCommand),
+    /// Asks a partner to share a topic, with this label, and says whether it is to carry files.
+    Ask(Hex<FullName>, String, bool),
+    /// Takes such a request back.
+    TakeBack(Hex<FullName>),
+    /// Changes what an invited partner gets when it joins.
+    Terms(ChangeTerms),
     /// Adds an ACL.
     AddAcl(Hex<Acl>),
     /// Removes an ACL.
@@ -54,6 +63,7 @@ impl Step {
     /// Whether it takes access from a partner.
     pub fn restricts_partner(&self) -> bool {
         matches!(self, Step::Grant(Hex(Grant { allow: false, .. })) | Step::Revoke(Hex(Grant { allow: true, .. })))
+            || matches!(self, Step::Terms(change) if change.restricts())
     }
 
     /// Whether it could give a partner more access than the file does, while a restriction is missing. A new topic
@@ -62,7 +72,9 @@ impl Step {
         match self {
             Step::CreateTopic(_) | Step::AddPartitions(..) | Step::Configure(..) | Step::Grants(_) => true,
             Step::Grant(_) | Step::Revoke(_) => !self.restricts_partner(),
-            Step::Budget(_) | Step::Feed(_) | Step::AddAcl(_) | Step::RemoveAcl(_) | Step::Quota(_) => false,
+            Step::Terms(change) => change.widens(),
+            Step::Budget(_) | Step::Feed(_) | Step::Ask(..) | Step::TakeBack(_) => false,
+            Step::AddAcl(_) | Step::RemoveAcl(_) | Step::Quota(_) => false,
         }
     }
 
@@ -110,8 +122,10 @@ impl fmt::Display for Step {
                 format!("change {}", count(change.added.len() + change.removed.len(), "grant"))
             }
             Step::Budget(PartnerCommand::Limit { partner, bytes, partitions, reset: false }) => {
-                let parts = bytes.map(size).into_iter().chain(partitions.map(|limit| count(limit, "partition")));
-                format!("set the budget of {partner} to {}", Vec::from_iter(parts).join(" and "))
+                format!(
+                    "set the budget of {partner} to {}",
+                    describe_budget(&Limit { bytes: *bytes, partitions: *partitions })
+                )
             }
             Step::Budget(command) => format!("reset the budget of {}", command.action_and_partner().1),
             Step::Feed(FeedCommand { topic, expects, sender_header }) => {
@@ -123,6 +137,11 @@ impl fmt::Display for Step {
                     sender_header.map(|has| format!("{} the sender's header", if has { "gets" } else { "loses" }));
                 format!("feed {topic} {}", Vec::from_iter(expects.into_iter().chain(header)).join(", and "))
             }
+            Step::Ask(Hex(FullName { owner, name }), label, has_files) => {
+                format!("ask {owner} to share {name}, for {} (\"{label}\")", TopicContent::files_if(*has_files))
+            }
+            Step::TakeBack(Hex(topic)) => format!("take back the request for {topic}"),
+            Step::Terms(change) => change.to_string(),
             Step::AddAcl(Hex(it)) => format!("add ACL: {}", acl(it)),
             Step::RemoveAcl(Hex(it)) => format!("remove ACL: {}", acl(it)),
             Step::Quota(Hex(QuotaChange { entity, key, limit })) => {

@@ -3,6 +3,7 @@
 use super::TopicEntry;
 use super::step::{Step, entity_name, rate_name};
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call};
+use crate::operations::access::AccessChange;
 use crate::operations::{acls, topics};
 use crate::reply::{Refused, Reply, text};
 use crate::wire::Hex;
@@ -12,6 +13,7 @@ use tokio::time::Instant;
 use waybill_broker::access::rules::Rule;
 use waybill_broker::audit::{Change, Explain};
 use waybill_broker::broker::Broker;
+use waybill_ledger::full_name::FullName;
 use waybill_ledger::organisation::{Answer, Command, QuotaChange};
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::{Failure, Refusal};
@@ -60,6 +62,13 @@ pub(in crate::operations) async fn take(mut call: Call) -> Reply {
         Step::Grants(Hex(change)) => alter_grants(call, change).await,
         Step::Budget(command) => run(call, command).await,
         Step::Feed(command) => run(call, command).await,
+        Step::Ask(Hex(FullName { owner, name }), label, files) => {
+            run(call, AccessChange::AskToShare { owner: owner.to_string(), topic: name, label, files }).await
+        }
+        Step::TakeBack(Hex(FullName { owner, name })) => {
+            run(call, AccessChange::TakeBack { owner: owner.to_string(), topics: name, write: false }).await
+        }
+        Step::Terms(change) => run(call, change).await,
         Step::Quota(Hex(change)) if change.key.is_byte_rate() => run(call, SetQuota(change)).await,
         Step::Quota(_) => Err(Refused::conflict("a file sets only byte rates")),
     }

@@ -2,10 +2,14 @@
 //!
 //! Everything that can be checked without a node is checked here, before anything is changed.
 
-use super::{Access, AclEntry, Budget, Current, Declaration, FeedEntry, GrantEntry, QuotaEntry, TopicEntry, size};
+use super::{
+    Access, AclEntry, AskEntry, Budget, Current, Declaration, FeedEntry, GrantEntry, QuotaEntry, TopicEntry, size,
+};
+use crate::operations::access::unoffered::check_request;
 use crate::typed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
+use waybill_ledger::full_name::FullName;
 use waybill_ledger::organisation::partners::Limit;
 use waybill_ledger::organisation::{ACL_WILDCARD, Acl, AclOperation, PatternKind, QuotaEntity, QuotaKey, ResourceKind};
 use waybill_ledger::state_machine::check_topic_name;
@@ -31,6 +35,8 @@ pub struct Wanted {
     pub(super) grants: BTreeMap<Grant, Option<u64>>,
     /// For each topic, our expectation and whether consumers get the sender's header.
     pub(super) feeds: BTreeMap<String, (Expectation, bool)>,
+    /// The topics that we ask for, each with its label and whether it is to carry files.
+    pub(super) asks: BTreeMap<FullName, (String, bool)>,
     pub(super) acls: BTreeSet<Acl>,
     pub(super) quotas: BTreeMap<(QuotaEntity, QuotaKey), u64>,
     /// The topics and prefixes that have a partner's name filled in, each with that partner.
@@ -54,8 +60,8 @@ impl Wanted {
     /// Fills in and checks a file.
     pub fn of(file: &Declaration) -> Result<Self, DeclarationError> {
         let at = |place: String| move |what| DeclarationError { place, what };
-        if file.name.is_some() || file.kind.is_some() || file.budget.is_some() {
-            return Err(at(String::new())("name, kind and budget belong below a line [[partner]]".into()));
+        if file.name.is_some() || file.kind.is_some() || file.budget.is_some() || !file.ask.is_empty() {
+            return Err(at(String::new())("name, kind, budget and ask belong below a line [[partner]]".into()));
         }
         size::check_filled(file).map_err(at(String::new()))?;
         let mut wanted = Wanted::default();
@@ -143,7 +149,15 @@ impl Wanted {
         let filled =
             names.filter(|name| name.contains(PLACEHOLDER)).map(|it| it.replace(PLACEHOLDER, partner.as_str()));
         self.named_after.extend(filled.map(|name| (name.trim_end_matches('*').to_owned(), partner.clone())));
+        part.ask.iter().try_for_each(|entry| self.add_ask(entry, partner))?;
         self.add(part, Some(partner))
+    }
+
+    fn add_ask(&mut self, AskEntry { topic, label, files }: &AskEntry, partner: &OrgId) -> Result<(), String> {
+        let [topic, label] = [topic, label].map(|text| text.replace(PLACEHOLDER, partner.as_str()));
+        let name = topic.strip_prefix(&format!("{partner}.")).unwrap_or(&topic);
+        check_request(partner, name, &label)?;
+        once(&mut self.asks, FullName::new(partner, name), (label, *files), format_args!("the request for {name}"))
     }
 
     fn add(&mut self, part: &Declaration, partner: Option<&OrgId>) -> Result<(), String> {

@@ -79,6 +79,9 @@ pub struct Prepared {
     pub without_effect: std::collections::BTreeMap<String, String>,
     /// The offset after the topic's last file. A node of release 0.3, which cannot stage files, sends `None`.
     pub end_offset: Option<Offset>,
+    /// Who would get a file now. A node of a release before 0.5 sends `None`.
+    #[serde(default)]
+    pub outlook: Option<waybill_broker::files::Outlook>,
 }
 
 /// Describes the small files of a [`PutSmall`] or a [`StageSmall`]. It is [packed](pack) with their bytes.

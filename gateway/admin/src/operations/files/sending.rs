@@ -15,7 +15,8 @@ pub(in crate::operations) async fn prepare(
     Prepare { topic, settings }: Prepare,
 ) -> Result<Prepared, FileError> {
     let is_created = call.broker.files.prepare_writing(Some(&call.session), &topic, &settings).await?;
-    let end_offset = Some(call.files(&topic).await?.end_offset().await?);
+    let files = call.files(&topic).await?;
+    let end_offset = Some(files.end_offset().await?);
     let named = call.session.topic(&topic, AclOperation::Write)?;
     let actual = &named.topic.policy.settings;
     let without_effect = without_effect(&call.session, &topic, settings.iter().map(|(name, _)| name.clone()));
@@ -28,7 +29,7 @@ pub(in crate::operations) async fn prepare(
             differing.push(format!("{name}={value}"));
         }
     }
-    Ok(Prepared { is_created, differing, without_effect, end_offset })
+    Ok(Prepared { is_created, differing, without_effect, end_offset, outlook: Some(files.outlook()?) })
 }
 
 pub(in crate::operations) async fn begin(

@@ -134,7 +134,7 @@ pub(super) async fn of_file(mut call: Call) -> Reply {
     let session = call.session;
     session.accept_by_use(&topic).await.map_err(FileError::from)?;
     let which = offset.map_or(WhichFile::Latest(&name), |offset| WhichFile::Version(Some(&name), offset));
-    let FileReceipt { receipt, exported, entry, missing } =
+    let FileReceipt { receipt, exported, entry, missing, .. } =
         match Box::pin(export_file(&broker, &session, &topic, which, organisation(&broker, receiver)?)).await {
             Err(FileError::NoFile) => return Err(Refused::not_found(NO_FILE)),
             exported => exported?,
