@@ -58,7 +58,7 @@ define_stories contracts install_all_packages alone clients::contract_examples::
 define_stories docker install_all_packages alone matrix::docker::
 define_stories kubernetes install_all_packages alone matrix::kubernetes::
 define_stories packages install_all_packages alone matrix::package:: matrix::production::
-define_stories installed install_all_packages alone matrix::shares:: _on_installed_nodes
+define_stories installed install_all_packages alone matrix::shares:: matrix::supplier:: _on_installed_nodes
 
 define_stories upgrades-0.3 install_packages together _from_0_3
 define_stories older-upgrades install_packages together failures::upgrades::

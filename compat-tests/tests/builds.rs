@@ -22,6 +22,7 @@ fn every_client_is_installed() {
     matrix::installed_tools();
     logins::company::installed_provider();
     schemas::install();
+    browser::axe();
 }
 
 #[test]

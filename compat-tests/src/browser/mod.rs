@@ -11,6 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
+use crate::client::{Installed, Toolchain};
 use crate::wait::{LIMIT, eventually};
 use driver::Driver;
 pub use driver::geckodriver;
@@ -32,6 +33,12 @@ const FIND: &str = "
         (element.closest('tr, article') ?? document.body).innerText.includes(near));
     found?.scrollIntoView({ block: 'center' });
     return found?.control ?? found ?? null;";
+
+/// Installs axe, which checks pages for accessibility, and returns its script.
+pub fn axe() -> String {
+    let installed = Installed::new("axe", "axe", Toolchain::Node, None).expect("axe");
+    fs::read_to_string(installed.folder().join("node_modules/axe-core/axe.min.js")).expect("axe's script")
+}
 
 /// Which browser. What needs Chromium's DevTools protocol or its log fails in Firefox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +104,11 @@ impl Browser {
         self.act("a", link, "", "click", json!({}));
         let arrived = "return !window.left && document.readyState === 'complete'";
         eventually("the next page", LIMIT, || (self.try_run(arrived, json!([])) == Ok(json!(true))).then_some(()));
+    }
+
+    /// Clicks the link that begins with this text, in the row or card that shows `near`. It does not wait for a page.
+    pub fn download_in(&self, near: &str, link: &str) {
+        self.act("a", link, near, "click", json!({}));
     }
 
     /// Clicks the button that begins with this text.
@@ -186,6 +198,21 @@ impl Browser {
     pub fn set_colour_scheme(&self, scheme: &str) {
         let features = json!({ "features": [{ "name": "prefers-color-scheme", "value": scheme }] });
         self.dev_tools("Emulation.setEmulatedMedia", features);
+    }
+
+    /// Sets the system's time zone, such as `Europe/Berlin`.
+    pub fn set_time_zone(&self, name: &str) {
+        self.dev_tools("Emulation.setTimezoneOverride", json!({ "timezoneId": name }));
+    }
+
+    /// Returns what axe finds wrong with the page as it is now: each rule, with the elements that break it.
+    pub fn accessibility_faults(&self) -> Vec<String> {
+        self.run(&axe());
+        let faults = self.run(
+            "return axe.run().then(({ violations }) =>
+                violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html).join(' ')}`))",
+        );
+        serde_json::from_value(faults).expect("a list of texts")
     }
 
     /// Saves the screen as a PNG file.

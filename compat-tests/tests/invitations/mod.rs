@@ -3,6 +3,7 @@
 mod applying;
 mod approvals;
 mod budgets;
+mod clerks;
 mod consent;
 mod encrypted_keys;
 mod from_afar;

@@ -40,6 +40,7 @@ fn a_buyer_takes_on_three_suppliers_and_lets_one_go() {
     assert_eq!(invoices, SUPPLIERS.map(|name| format!("{name}.invoices")), "each has one name");
 
     hub.follow("Reject an invoice");
+    hub.follow("Take files from suppliers without Kafka");
     hub.follow("Look at a supplier");
     let file = hub.machines["acme"].path("partners.toml");
     fs::write(&file, fs::read_to_string(&file).unwrap().replace(LAST_PARTNER, "")).unwrap();
@@ -73,9 +74,13 @@ impl Hub {
     fn follow(&mut self, heading: &str) {
         let mut section = self.sections.remove(0);
         assert!(section.starts_with(heading), "{heading:?} is not next");
-        if let Some((before, rest)) = section.split_once("```toml\n") {
-            let (file, after) = rest.split_once("```").expect("the end of the file");
-            fs::write(self.machines["acme"].path("partners.toml"), file).unwrap();
+        while let Some((before, rest)) = section.split_once("```toml\n") {
+            let (lines, after) = rest.split_once("```").expect("the end of the file");
+            // `matrix::supplier` runs the sink.
+            if !lines.starts_with("[[sink]]") {
+                let file = self.machines["acme"].path("partners.toml");
+                fs::write(&file, fs::read_to_string(&file).unwrap_or_default() + lines).unwrap();
+            }
             section = before.to_owned() + after;
         }
 

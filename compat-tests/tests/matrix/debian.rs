@@ -3,6 +3,7 @@
 //! There is a root file system for images, and machines that run it under systemd. Everything there runs in its own
 //! namespaces, so its changes to networks, mounts and processes disappear when it ends.
 
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{LazyLock, OnceLock};
@@ -10,6 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tempfile::TempDir;
 use waybill_compat_tests::command::Finished;
 use waybill_compat_tests::harness::{BackgroundProcess, Harness};
@@ -212,6 +214,16 @@ impl Machine {
     /// kcat in the machine's network.
     pub fn kcat(&self, arguments: &[&str], stdin: &[u8]) -> Finished {
         kcat_at(&self.running, arguments, stdin)
+    }
+
+    /// Runs a function on a thread that is in the machine's network, as are the processes that it starts.
+    pub fn in_network<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        let network = fs::File::open(format!("/proc/{}/ns/net", self.running.pid())).expect("a running machine");
+        let inside = || {
+            move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network)).expect("the rights of root");
+            work()
+        };
+        thread::scope(|scope| scope.spawn(inside).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
     /// Nothing, if its first process is not there yet.

@@ -22,6 +22,7 @@ mod round_trip;
 mod security;
 mod shared;
 mod shares;
+mod supplier;
 mod tools;
 
 use waybill_compat_tests::client::{CLIENTS, Client};

@@ -5,6 +5,7 @@ mod accidents;
 mod groups;
 mod removal;
 mod restores;
+mod supplier;
 
 use self::accidents::Accident;
 use self::restores::{Members, restore_without_core};
@@ -153,6 +154,7 @@ impl Plan {
             assert!(!sim.log(name).contains("KeyLost"), "{name} has logged KeyLost");
         }
         self.check_umbrella_is_ignorant(sim);
+        supplier::take_on(sim);
         self.remove_globex(sim);
     }
 

@@ -26,7 +26,7 @@ pub fn grouped(value: u64) -> String {
 pub fn enumerated(names: impl IntoIterator<Item = impl core::fmt::Display>) -> String {
     const NAMED_MAX: usize = 10;
     let mut names = names.into_iter();
-    let mut named = alloc::vec::Vec::from_iter(names.by_ref().take(NAMED_MAX).map(|name| format!("{name}")));
+    let mut named = Vec::from_iter(names.by_ref().take(NAMED_MAX).map(|name| format!("{name}")));
     let more = names.count();
     let last = if more > 0 { format!("{} more", grouped(more as u64)) } else { named.pop().unwrap_or_default() };
     if named.is_empty() { last } else { format!("{} and {last}", named.join(", ")) }

@@ -1,5 +1,6 @@
 //! Tests the web page, both in Chromium and with hand-written HTTP requests.
 
+mod clerk;
 pub(super) mod client;
 mod doors;
 mod markup;

@@ -10,7 +10,7 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 use super::{PASSWORD, hold_every_batch, run};
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "needs Chromium, Node.js and npm"]
 fn an_operator_clicks_through_the_page() {
     let _turn = turn::take();
     let data = Data::run_by(binary::built());
@@ -24,9 +24,10 @@ fn an_operator_clicks_through_the_page() {
     assert!(network.log().contains(&address), "{}", network.log());
     browser.open(&address);
     browser.wait_for("read-only");
-    browser.wait_for("globex core 1 of 1 up 1 topic");
+    browser.wait_for("globex orders nothing Sent Received");
     browser.wait_for("globex partner orders 1 record");
     browser.follow("Network");
+    browser.wait_for("globex core 1 of 1 up 1 topic");
     assert!(browser.text().contains("127.0.0.1:") && !browser.text().contains("127.0.0.1:0"), "{}", browser.text());
     a_delivery_and_its_receipt(&network, &browser);
 
@@ -50,6 +51,7 @@ fn an_operator_clicks_through_the_page() {
 fn a_delivery_and_its_receipt(network: &Network, browser: &Browser) {
     browser.follow("Topics");
     browser.follow("orders");
+    browser.follow("Deliveries");
     browser.wait_for("Deliveries in partition 0");
     read_all(network.kafka("globex"), "orders", &[0], 1);
     browser.wait_for("globex received");
@@ -79,7 +81,7 @@ fn requests_are_approved_and_declined(network: &Network, browser: &Browser) {
     browser.press_in("study 17", "Approve");
     browser.wait_for("globex may read lab-* 2099-01-31 00:00 UTC");
     assert!(browser.text().contains("Signed by node 1 in block"));
-    assert!(browser.text().contains("No partner is waiting"));
+    assert!(!browser.text().contains("Requests for access"));
 }
 
 fn backlogs_show_records_time_and_trend(network: &Network, browser: &Browser) {
@@ -97,6 +99,7 @@ fn a_partner_is_held_released_and_revoked(browser: &Browser) {
     for (button, done) in [("Release", "globex is released in orders"), ("Revoke", "are revoked")] {
         browser.follow("Topics");
         browser.follow("orders");
+        browser.follow("Partners");
         browser.fill_in("globex", "Reason", "under review");
         browser.press("Hold globex");
         browser.follow("See the hold");
@@ -130,6 +133,7 @@ fn held_batches_are_released_and_rejected(data: &Data, network: &Network, browse
     }
     browser.follow("Topics");
     browser.follow("payments");
+    browser.follow("Settings");
     browser.wait_for("Contract review (");
     browser.follow("Holds");
     browser.wait_for("needs a second look");
@@ -176,6 +180,13 @@ fn it_fits_a_phone_in_light_and_dark(web: &str, browser: &Browser) {
         "/",
         "/ui/topics",
         "/ui/topic?name=orders",
+        "/ui/topic?name=orders&tab=deliveries",
+        "/ui/topic?name=orders&tab=feed",
+        "/ui/topic?name=orders&tab=settings",
+        "/ui/partner?name=globex",
+        "/ui/feeds",
+        "/ui/holds",
+        "/ui/find",
         "/ui/access",
         "/ui/alerts",
         "/ui/users",
@@ -188,6 +199,7 @@ fn it_fits_a_phone_in_light_and_dark(web: &str, browser: &Browser) {
     ] {
         browser.open(&format!("https://{web}{path}"));
         assert_eq!(browser.run("return document.documentElement.scrollWidth"), 360, "{path}");
+        assert_eq!(browser.accessibility_faults(), [""; 0], "{path}");
     }
     let red_of_the_background = |scheme| {
         browser.set_colour_scheme(scheme);

@@ -33,6 +33,7 @@ fn an_operator_runs_an_exchange_from_the_page() {
     a_record_leads_to_its_receipt(&browser);
     dropped_receipts_are_verified(&globex, &browser);
     groups_show_members_and_lag_and_are_reset(&acme.kafka(), &browser);
+    a_partners_page_has_its_actions(&acme, &globex, &browser);
 
     globex.kill();
     produce_texts(&acme.kafka(), "orders", &["unread"]);
@@ -82,20 +83,16 @@ fn a_topic_is_created_changed_and_shared(acme: &Machine, globex: &Machine, brows
     browser.wait_for("Not done:");
     browser.fill("Other settings", "retention.ms=86400000");
     browser.press("Create");
-    for text in [
-        "Created the topic orders",
-        "Sealing key on pull Contract none",
-        "Partition 0 writable",
-        "retention.ms 86400000",
-    ] {
-        browser.wait_for(text);
-    }
+    ["Created the topic orders", "Partition 0 writable"].iter().for_each(|text| browser.wait_for(text));
+    browser.follow("Settings");
+    ["Sealing key on pull Contract none", "retention.ms 86400000"].iter().for_each(|text| browser.wait_for(text));
     browser.press("Change a setting");
     browser.fill("Setting", "max.message.bytes");
     browser.fill("Value", "5000");
     browser.press("Save setting");
     browser.wait_for("max.message.bytes 5000");
     assert_eq!(topic_setting(&acme.kafka(), "orders", "retention.ms").unwrap(), "86400000");
+    browser.follow("Partitions");
     browser.press("Add partitions");
     browser.fill("New total", "2");
     browser.press("Save total");
@@ -188,6 +185,31 @@ fn groups_show_members_and_lag_and_are_reset(kafka: &str, browser: &Browser) {
         browser.press("Delete the group");
         browser.wait_for("There are no groups");
     }
+}
+
+fn a_partners_page_has_its_actions(acme: &Machine, globex: &Machine, browser: &Browser) {
+    browser.follow("Overview");
+    browser.follow("globex");
+    browser.follow("Details");
+    browser.press("Ask for a topic");
+    browser.fill("Its name", "invoices");
+    browser.fill("Label", "Invoices");
+    browser.press("Send request");
+    globex.shows("acme asks to read the files in your topic invoices, which it calls \"Invoices\"");
+    browser.press("Set a budget");
+    browser.fill("Bytes at each", "7GB");
+    browser.press("Save budget");
+    browser.wait_for("of 7.0 GB");
+    browser.press("Set a feed");
+    browser.fill("Topic, such as", "globex.invoices");
+    browser.fill("Longest pause", "2h");
+    browser.press("Save feed");
+    browser.wait_for("globex.invoices none: not shared yet every 2h");
+    browser.follow("Feeds");
+    assert!(acme.says("feed").contains("globex.invoices"));
+    browser.press("Expect nothing");
+    browser.press("Yes, expect nothing");
+    browser.wait_for("Nothing is expected of any topic");
 }
 
 fn access_is_revoked_and_a_topic_deleted(acme: &Machine, browser: &Browser) {

@@ -90,7 +90,7 @@ fn the_page_uploads_files_and_downloads_them_as_attachments() {
     browser.press("Upload files");
     browser.choose("Files", acme.path(NAME).to_str().unwrap());
     browser.press("Send");
-    browser.wait_for(&format!("Sent {NAME}."));
+    browser.wait_for(&format!("Sent {NAME} to globex."));
     browser.wait_for(&format!("in/{NAME}"));
     browser.press("Download");
     let saved = || std::fs::read(acme.path("saved").join(NAME)).ok().filter(|saved| !saved.is_empty());

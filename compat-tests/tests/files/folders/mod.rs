@@ -6,6 +6,7 @@ mod buckets;
 mod importers;
 mod kept;
 mod nodes;
+mod partners;
 mod sinks;
 mod sources;
 mod writers;

@@ -83,6 +83,23 @@ impl Sim {
         self.invite_and_join(inviter, name, if joining == Joining::IntoCore { "--core" } else { "" });
     }
 
+    /// Runs `waybill apply` with a file of this text and these options, and returns its output.
+    #[track_caller]
+    pub fn apply(&mut self, name: &str, text: &str, options: &str) -> String {
+        fs::write("applied.toml", text).expect("a file of the run");
+        self.waybill(name, &format!("apply applied.toml {options}"))
+    }
+
+    /// A member without an address joins with the first code in `printed`, which `inviter` has issued. `meanwhile`
+    /// happens as soon as the join is in force, and then the member's node starts.
+    pub fn join_invited(&mut self, name: &'static str, inviter: &str, printed: &str, meanwhile: impl FnOnce(&mut Sim)) {
+        let code = printed.split_whitespace().find(|word| word.starts_with("waybill1")).expect("a code");
+        self.add_host(name, Joining::BehindFirewall);
+        self.join_with(name, code, inviter);
+        meanwhile(self);
+        self.begin(name);
+    }
+
     /// Gives an organisation two further nodes, `NAME-2` and `NAME-3`.
     pub fn grow_to_three(&mut self, organisation: &'static str) {
         for number in [2, 3] {

@@ -204,7 +204,7 @@ impl Flow {
 }
 
 /// Any one of these items. `None` if there are none.
-fn any_of<T>(items: impl IntoIterator<Item = T>) -> Option<T> {
+pub fn any_of<T>(items: impl IntoIterator<Item = T>) -> Option<T> {
     let mut items = Vec::from_iter(items);
     (!items.is_empty()).then(|| items.swap_remove(random(|random| random.below(items.len()))))
 }

@@ -4,7 +4,7 @@ use super::grants::{self, end};
 use super::users::permission;
 use super::{Page, Unavailable, Visit, partners, requests};
 use crate::pages::lists::{List, search};
-use crate::pages::widgets::{Tone, badge, count, date, folded, section, text, topic_link};
+use crate::pages::widgets::{Tone, badge, count, date, folded, reported_date, section, text, topic_link};
 use maud::{Markup, html};
 use waybill_admin::partners::verb;
 use waybill_admin::terms::Promised;
@@ -48,7 +48,7 @@ fn promised(visit: &Visit) -> Markup {
     let list = List::new(visit, "promised", &all).text("Partner", |it| it.partner.clone());
     let list = list.table(["Partner", "Code expires", "Gets"], "", |Promised { partner, expires, terms }| {
         let terms = folded(terms.iter().map(text).collect(), count(terms.len(), "term"));
-        (partner.clone(), [text(partner), text(expires), terms])
+        (partner.clone(), [text(partner), reported_date(expires), terms])
     });
     html! { @if !all.is_empty() { (section("When invited partners join", list)) } }
 }

@@ -19,8 +19,8 @@ pub(super) fn page(visit: &Visit) -> Page {
         visible(visit, |_| true).into_iter().partition(|backlog| matches!(backlog.reader, Reader::Partner(_)));
     let body = html! {
         (search(visit, "Partner, group or topic"))
-        (section("Not pulled by partners", list(visit, "partners", &partners, "There is no such backlog that you may see.")))
-        (section("Not read by our groups", list(visit, "groups", &groups, "There is no such backlog that you may see.")))
+        (section("Not pulled by partners", list(visit, "partners", &partners, "No partner reads a topic that you may see.")))
+        (section("Not read by our groups", list(visit, "groups", &groups, "No group reads a topic that you may see.")))
     };
     Page::new("Backlogs", body)
 }

@@ -3,7 +3,7 @@
 use super::{Page, Unavailable, Visit};
 use crate::actions::{END_FEED, SET_FEED};
 use crate::pages::lists::{List, search};
-use crate::pages::widgets::{Tone, badge, confirmed, form, panel, text, topic_link};
+use crate::pages::widgets::{Tone, badge, confirmed, form, panel, reported_date, text, topic_link};
 use maud::{Markup, html};
 use std::sync::Arc;
 use waybill_admin::feeds::Feed;
@@ -38,7 +38,7 @@ pub(super) fn list(visit: &Visit, id: &str, feeds: &[Feed], empty: &str) -> Mark
             }
         };
         let name = if feed.is_absent { text(&feed.topic) } else { topic_link(&feed.topic) };
-        (feed.topic.clone(), [name, text(feed.last_batch_in_words()), expected])
+        (feed.topic.clone(), [name, reported_date(feed.last_batch_in_words()), expected])
     })
 }
 

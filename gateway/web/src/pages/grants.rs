@@ -28,17 +28,21 @@ pub(super) fn list(visit: &Visit, filter: impl Fn(&Grant) -> bool) -> Markup {
         .text("Topics", |grant| grant.topics.to_string())
         .number("Until", |grant| grant.until_ms.unwrap_or(u64::MAX))
         .number("Decided", |grant| decision(grant).map_or(0, |decision| decision.time_ms))
-        .table(["Partner", "Permission", "Topics", "Until", "Decided", ""], "Nothing is shared.", |grant| {
-            let cells = [
-                text(partner(grant)),
-                permission(grant.allow, verb(grant.operation)),
-                text(&grant.topics),
-                end(grant.until_ms),
-                decision(grant).map(decided).unwrap_or_default(),
-                revocation(visit, grant),
-            ];
-            (format!("{grant:?}"), cells)
-        });
+        .table(
+            ["Partner", "Permission", "Topics", "Until", "Decided", ""],
+            "Nothing is shared with any partner.",
+            |grant| {
+                let cells = [
+                    text(partner(grant)),
+                    permission(grant.allow, verb(grant.operation)),
+                    text(&grant.topics),
+                    end(grant.until_ms),
+                    decision(grant).map(decided).unwrap_or_default(),
+                    revocation(visit, grant),
+                ];
+                (format!("{grant:?}"), cells)
+            },
+        );
     section("Grants to partners", list)
 }
 

@@ -6,7 +6,7 @@
 use super::Visit;
 use crate::actions::{INVITE, UNINVITE};
 use crate::pages::lists::List;
-use crate::pages::widgets::{Tone, badge, choice, confirmed, form, panel, section, text};
+use crate::pages::widgets::{Tone, badge, choice, confirmed, form, panel, reported_date, section, text};
 use maud::{Markup, html};
 use waybill_admin::status::{Approval, approvals, invitations};
 
@@ -43,9 +43,9 @@ pub(super) fn invited(visit: &Visit) -> Markup {
     let list = list.text("Code", |it| it.state.clone()).table(["Invited", "Code", "Words", ""], "", |it| {
         let is_open = it.state == "open";
         let hidden = [("partner", &*it.organisation)];
-        let state = format!("{} {} {}", it.state, if is_open { "until" } else { "at" }, it.time);
+        let state = html! { (it.state) @if is_open { " until " } @else { " at " } (reported_date(&it.time)) };
         let withdrawal = html! { @if is_open && may_withdraw { (confirmed(visit, "Withdraw", UNINVITE, &hidden)) } };
-        (it.words.clone(), [text(&it.organisation), text(state), text(&it.words), withdrawal])
+        (it.words.clone(), [text(&it.organisation), state, text(&it.words), withdrawal])
     });
     html! { @if !all.is_empty() { (section("Invitations", list)) } }
 }

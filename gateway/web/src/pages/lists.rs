@@ -91,7 +91,7 @@ impl<'a, T> List<'a, T> {
                 @if count > 0 {
                     (render(&self.items[start..end]))
                 } @else {
-                    p.empty { (if had_items { "Nothing matches your search." } else { empty }) }
+                    p.empty.none[!had_items] { (if had_items { "Nothing matches your search." } else { empty }) }
                 }
                 @if pages > 1 {
                     p.pager data-key="pager" {

@@ -2,7 +2,7 @@
 
 use super::{Page, Unavailable, Visit, clerks, exchange, feeds, grants, partners, requests};
 use crate::actions::{ASK_TO_SHARE, LIMIT_PARTNER};
-use crate::pages::widgets::{Tone, badge, choice, facts, form, panel, section, text};
+use crate::pages::widgets::{Tone, badge, choice, facts, form, panel, reported_date, section, text};
 use crate::request::link;
 use maud::{Markup, html};
 use waybill_admin::feeds::Feed;
@@ -25,7 +25,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
 
     let seen = match (&profile.last_seen, profile.connected) {
         (_, true) => badge(Tone::Good, "connected"),
-        (Some(time), false) => html! { (badge(Tone::Warning, "away")) " since " (time) },
+        (Some(time), false) => html! { (badge(Tone::Warning, "away")) " since " (reported_date(time)) },
         (None, false) => badge(Tone::Neutral, "never"),
     };
     let [grants, stored, _] = profile.partner.cells();

@@ -72,13 +72,11 @@ pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavaila
         (facts([
             ("Full name", text(topic.full_name())),
             ("Owner", text(&topic.owner)),
-            ("Created", date(topic.created_ms)),
             ("Stored", text(usage.stored())),
             ("Throughput in the last minute", text(partitions::throughput(&usage))),
             ("Readers", partners(PartnerOperation::Read)),
             ("Writers", partners(PartnerOperation::Write)),
         ]))
-        (facts([("Ordering", text(ordering(visit.ledgers(), topic)))].into_iter().chain(settings::facts(visit, &named))))
         div.tools {
             @if !has_files && visit.viewer.may_read(&named).is_ok() { a.button.primary href=(browse) { "Browse records" } }
             @if !has_files && visit.viewer.may_see_file_log(&named).is_ok() {
@@ -102,7 +100,11 @@ pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavaila
                 @if sees_cluster && has_grants() { (grants::list(visit, |rule| rule.topics.matches(&topic.name))) }
             },
             Tab::Feed => (feeds::of_topic(visit, topic)),
-            Tab::Settings => (settings::list(visit, &named)),
+            Tab::Settings => {
+                @let always = [("Created", date(topic.created_ms)), ("Ordering", text(ordering(visit.ledgers(), topic)))];
+                (facts(always.into_iter().chain(settings::facts(visit, &named))))
+                (settings::list(visit, &named))
+            },
         }
     };
     Ok(Page::new(&named.name, body))

@@ -39,8 +39,8 @@ pub(super) fn page(visit: &Visit) -> Page {
             ];
             (named.name.clone(), cells)
         });
-    // Every user gets the form, since an ACL may allow them to create some particular name.
-    let may_try = visit.viewer.session().is_ok_and(|session| session.trades());
+    // Every user but a clerk gets the form, since an ACL may allow them to create some particular name.
+    let may_try = !visit.viewer.is_clerk() && visit.viewer.session().is_ok_and(|session| session.trades());
     Page::new("Topics", html! { div.tools { (search) @if may_try { (creating(visit)) } } (list) })
 }
 

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use std::fmt::Display;
 pub(crate) use waybill_protocol::text::size;
 use waybill_protocol::text::{grouped, plain};
-use waybill_types::calendar::utc;
+use waybill_types::calendar::{parse_utc, utc};
 
 pub(crate) use waybill_types::plural::count;
 
@@ -132,6 +132,11 @@ pub(crate) fn date(time_ms: u64) -> Markup {
     let exact = utc(time_ms);
     let minutes = exact.rsplit_once(':').map_or(&*exact, |(minutes, _)| minutes);
     html! { time datetime=(exact) title=(exact) { (minutes.replace('T', " ")) " UTC" } }
+}
+
+/// Formats a time as [`date`] does, for a report that has it in RFC 3339. Other text stays as it is.
+pub(crate) fn reported_date(reported: &str) -> Markup {
+    parse_utc(reported).map_or_else(|| text(reported), date)
 }
 
 /// Formats a time like `3 min ago`.

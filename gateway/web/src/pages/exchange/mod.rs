@@ -107,7 +107,6 @@ pub(super) fn page(visit: &Visit, exchanged: Result<Exchanged, String>) -> Resul
     let has_none = of_files.is_empty() && of_records.is_empty();
     let only_new = html! { input type="hidden" name="only-new" value="yes"; };
     let body = html! {
-        (search::field(visit))
         (partner_tabs(visit, partner.as_str()))
         (kinds(visit, &exchanged))
         @match shown {
@@ -125,15 +124,13 @@ pub(super) fn page(visit: &Visit, exchanged: Result<Exchanged, String>) -> Resul
     Ok(if matches!(shown, Shown::Records(..)) { page.without_refresh() } else { page })
 }
 
-/// Renders the links to a partner's pages.
+/// Renders the search field, and the links to a partner's pages.
 pub(super) fn partner_tabs(visit: &Visit, name: &str) -> Markup {
     let pages = [(SENT, "partner", "Sent"), (RECEIVED, "partner", "Received"), (STATEMENTS, "partner", "Statements")];
     let details = visit.viewer.sees_cluster().is_ok().then_some((partner::PATH, "name", "Details"));
     let all = pages.into_iter().chain(details);
-    tabs(
-        "The partner's pages",
-        all.map(|(path, field, label)| (link(path, &[(field, name)]), label, path == visit.uri.path())),
-    )
+    let links = all.map(|(path, field, label)| (link(path, &[(field, name)]), label, path == visit.uri.path()));
+    html! { (search::field(visit)) (tabs("The partner's pages", links)) }
 }
 
 /// Renders the links to the files and to each topic of records, unless there are only files.

@@ -81,25 +81,12 @@ impl Shown<'_> {
         };
         let [key, value, certificate] = match &self.content {
             Ok([key, value]) => {
-                let certificate = self.certificate(visit, key.as_ref().map_or("", |key| &key.text));
-                let [shown_key, value, _] = Parts {
-                    topic: &named.name,
-                    partition,
-                    offset,
-                    key: key.clone(),
-                    value: value.clone(),
-                    headers: &[],
-                }
-                .cells();
-                [
-                    if key.is_some() {
-                        shown_key
-                    } else {
-                        html! { span.quiet { "none" } }
-                    },
-                    value,
-                    certificate,
-                ]
+                let reference = key.as_ref().map_or("", |key| &key.text);
+                let parts =
+                    Parts { topic: &named.name, partition, offset, key: None, value: value.clone(), headers: &[] };
+                let [_, value, _] = parts.cells();
+                let shown = html! { @if reference.is_empty() { span.quiet { "none" } } @else { (text(reference)) } };
+                [shown, value, self.certificate(visit, reference)]
             }
             Err(records) => {
                 let absent = html! { span.quiet { (count(*records, "record")) " of which you have no copy" } };

@@ -28,7 +28,7 @@ use waybill_broker::search::{Criteria, Matched, Omission, Progress, Search, Sear
 use waybill_node::names::NamedTopic;
 use waybill_types::OrgId;
 
-const LABEL: &str = "Search file names and records";
+const LABEL: &str = "Search files and records";
 const MATCHES_SHOWN: u64 = 50;
 /// A page begins no further step after this time.
 const SEARCH_FOR: Duration = Duration::from_secs(3);

@@ -52,11 +52,11 @@ pub(in crate::pages) fn form(visit: &Visit, topics: &[&NamedTopic], more: Markup
         form.send method="dialog" data-upload=(transfers::UPLOAD) data-key="send" {
             input type="hidden" name="token" value=(visit.viewer.token());
             label.files { "Files to send: drop them on this page, or choose them" input type="file" name="files" multiple required; }
-            // The script lists the chosen files here, and a refresh leaves them alone.
-            ul.chosen data-kept {}
             (destination)
             (more)
             button.primary { "Send" }
+            // The script lists the chosen files here, and a refresh leaves them alone.
+            ul.chosen data-kept {}
             noscript { "Sending needs JavaScript." }
         }
     })

@@ -1,6 +1,6 @@
 //! This page offers a partner's statement for each month.
 
-use super::{find_partner, partner_tabs, partners, search};
+use super::{find_partner, partner_tabs, partners};
 use crate::pages::lists::List;
 use crate::pages::widgets::text;
 use crate::pages::{Page, Unavailable, Visit};
@@ -29,7 +29,6 @@ pub(in crate::pages) fn page(visit: &Visit) -> Result<Page, Unavailable> {
         (month.clone(), [html! { (name) @if is_running { " " small.quiet { "so far" } } }, download])
     });
     let body = html! {
-        (search::field(visit))
         (partner_tabs(visit, partner.as_str()))
         p.quiet {
             "A statement lists what you and " (text(&partner)) " have sent each other in a month, with the proofs. It is a ZIP file, \
