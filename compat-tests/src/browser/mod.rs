@@ -106,9 +106,9 @@ impl Browser {
         eventually("the next page", LIMIT, || (self.try_run(arrived, json!([])) == Ok(json!(true))).then_some(()));
     }
 
-    /// Clicks the link that begins with this text, in the row or card that shows `near`. It does not wait for a page.
+    /// Clicks the link that begins with this text, in the row that shows `near`. It does not wait for a page.
     pub fn download_in(&self, near: &str, link: &str) {
-        self.act("a", link, near, "click", json!({}));
+        self.act("td a", link, near, "click", json!({}));
     }
 
     /// Clicks the button that begins with this text.

@@ -75,10 +75,11 @@ fn listing_pulls_nothing_and_a_download_signs() {
         browser.open(&format!("https://{}{path}", door.address));
     }
     browser.wait_for("still at globex: fetching it signs for it");
-    // The export asks for all evidence that acme's node still owes.
+    // The audit asks for all evidence that acme's node still owes.
     acme.says("audit globex.scans");
     let audit = globex.says("audit scans --json");
-    assert!(!audit.contains("\"received\"") && !audit.contains("\"retrieved\""), "{audit}");
+    // A node pulls every manifest by itself, even on a lazy topic, so only the chunk tells.
+    assert!(audit.contains(r#""piece":"chunk","organisations":{}"#), "{audit}");
 
     browser.press_in("still at globex", "File");
     assert_eq!(fs::read(downloaded(acme, "scan.tif")).unwrap(), b"a scan");

@@ -96,7 +96,7 @@ fn a_sender_is_told_when_no_partner_will_get_its_files() {
     assert!(sent.stderr.contains("NO PARTNER WILL GET what is sent to notes, because it is not shared"), "{sent:?}");
     assert!(globex.run("file send notes a.txt --json").text().contains("\"recipients\":[]"));
 
-    let alert = alerts::expect(&globex.http(), "source-unread", None).to_string();
+    let alert = alerts::expect(&globex.http(), "source-unread", Some("globex")).to_string();
     assert!(alert.contains("invoices") && alert.contains("not shared"), "{alert}");
     globex.says("access grant acme invoices");
     alerts::expect_end(&globex.http(), "source-unread");

@@ -83,11 +83,14 @@ impl Sim {
         self.invite_and_join(inviter, name, if joining == Joining::IntoCore { "--core" } else { "" });
     }
 
-    /// Runs `waybill apply` with a file of this text and these options, and returns its output.
+    /// Runs `waybill apply` with a file of this text and these options, and returns what it prints on both streams.
     #[track_caller]
     pub fn apply(&mut self, name: &str, text: &str, options: &str) -> String {
         fs::write("applied.toml", text).expect("a file of the run");
-        self.waybill(name, &format!("apply applied.toml {options}"))
+        let Finished { is_success, stdout, stderr, .. } =
+            self.try_waybill(name, &format!("apply applied.toml {options}"));
+        assert!(is_success, "`waybill apply` has failed at {name}: {stdout}{stderr}");
+        stdout + &stderr
     }
 
     /// A member without an address joins with the first code in `printed`, which `inviter` has issued. `meanwhile`
