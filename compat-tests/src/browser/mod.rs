@@ -153,6 +153,17 @@ impl Browser {
         self.driver.post("actions", json!({ "actions": [keyboard] }));
     }
 
+    /// Presses Tab until the link or button with this text has the focus, and then Enter.
+    #[track_caller]
+    pub fn tab_to(&self, text: &str) {
+        let is_reached = (0..30).any(|_| {
+            self.type_keys(TAB);
+            self.run("return document.activeElement.innerText") == text
+        });
+        assert!(is_reached, "Tab does not reach {text}");
+        self.type_keys(ENTER);
+    }
+
     /// The text that the page shows, with each run of white space as one space.
     pub fn text(&self) -> String {
         let text = self.try_run("return document.body?.innerText", json!([])).unwrap_or_default();

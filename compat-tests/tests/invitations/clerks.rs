@@ -56,6 +56,16 @@ fn a_clerk_uses_only_the_topics_whose_other_parties_are_all_hers() {
     acme.says("clerk add anna --partner globex,initech --keep-password");
     assert_eq!(rights("both"), [true; 2]);
 
+    // So it does of a reader that has left the network.
+    acme.says("clerk add anna --partner globex --keep-password");
+    acme.says("access grant initech hers");
+    acme.says("file send hers note.txt --wait");
+    acme.says("remove initech");
+    eventually("initech is no longer a reader", LIMIT, || {
+        (!acme.says("topic describe hers").contains("initech")).then_some(())
+    });
+    assert_eq!(rights("hers"), [false; 2]);
+
     acme.says("clerk remove anna");
     command::run(&mut acme.command("password anna"), b"open-sesame", LIMIT).expect_success("password");
     assert_eq!(["hers", "private"].map(rights), [[false; 2]; 2]);

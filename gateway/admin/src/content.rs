@@ -84,7 +84,8 @@ pub fn may_be_outdated(unread_later: usize) -> String {
 }
 
 /// Finds a file's manifest. A topic that is in use knows its newest files and can pull their manifests, so it is tried
-/// first. Otherwise only our own copies are searched. Also returns the file's name, and how many unread files could be newer versions.
+/// first. Otherwise only our own copies are searched. Also returns the file's name, and how many unread files could be
+/// newer versions.
 async fn find_file(
     broker: &Broker,
     session: &Session,

@@ -13,7 +13,8 @@ use waybill_node::ledgers::Ledgers;
 use waybill_protocol::text::{grouped, size};
 use waybill_types::OrgId;
 use waybill_types::acceptance::Response;
-use waybill_types::access::PartnerOperation;
+use waybill_types::access::{Grant, PartnerOperation};
+use waybill_types::calendar::utc;
 
 /// Another organisation, with our response to its grants and its use of its budget.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -144,4 +145,11 @@ pub fn verb(operation: PartnerOperation) -> &'static str {
         PartnerOperation::Read => "read",
         PartnerOperation::Write => "write",
     }
+}
+
+/// A rule in words, such as `globex may read lab-*`.
+pub fn describe(rule: &Grant) -> String {
+    let partner = rule.partner.as_ref().map_or("every partner", OrgId::as_str);
+    let until = rule.until_ms.map(|until_ms| format!(" until {}", utc(until_ms))).unwrap_or_default();
+    format!("{partner} {} {} {}{until}", if rule.allow { "may" } else { "must not" }, verb(rule.operation), rule.topics)
 }

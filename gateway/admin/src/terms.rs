@@ -1,6 +1,6 @@
 //! Puts the terms of invitations into words, for `waybill apply`, `waybill access` and the web page.
 
-use crate::operations::access::describe;
+use crate::partners::describe;
 use serde::Serialize;
 use waybill_broker::broker::Broker;
 use waybill_ledger::organisation::partners::Limit;

@@ -77,7 +77,8 @@ enum AccessCommand {
         /// What the access is needed for. The partner must offer the topics.
         #[arg(long, group = "kind")]
         purpose: Option<String>,
-        /// Ask a partner that you have invited for one topic that it does not offer, and say what people call it: Invoices.
+        /// Ask a partner that you have invited for one topic that it does not offer, and say what people call it:
+        /// Invoices.
         #[arg(long, group = "kind", conflicts_with = "write")]
         label: Option<String>,
         /// With --label: the topic is to carry files.
@@ -99,7 +100,8 @@ enum AccessCommand {
         /// When access expires: 2027-01-31T12:00Z, or 30d from now. A date means 00:00 UTC, so it leaves that day out.
         #[arg(long, value_name = "TIME", value_parser = dates::expiry)]
         until: Option<String>,
-        /// Confirm that a topic which exists, or whose name is in use, is shared. The preview ends with the whole command.
+        /// Confirm that a topic which exists, or whose name is in use, is shared. The preview ends with the whole
+        /// command.
         #[arg(long, value_name = "PLAN")]
         as_shown: Option<String>,
     },
@@ -162,7 +164,8 @@ pub(super) fn run(arguments: AccessArguments, out: &Output) -> Result<(), CliErr
     }
 }
 
-/// If an approval was refused because it needs a second confirmation, returns the preview with the command that confirms.
+/// If an approval was refused because it needs a second confirmation, returns the preview with the command that
+/// confirms.
 async fn unconfirmed(address: &Target, change: &AccessChange, error: &CliError, out: &Output) -> Option<CliError> {
     let AccessChange::Approve { partner, topics, write: false, as_shown, .. } = change else { return None };
     let partner = OrgId::new(partner).ok().filter(|_| error.has_status(StatusCode::CONFLICT))?;

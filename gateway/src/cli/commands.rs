@@ -94,8 +94,8 @@ pub(super) enum Command {
     Partner(partner::Arguments),
     /// Make the node agree with a TOML file, or export one.
     ///
-    /// The file has partners, topics, grants, budgets, feeds, requests, ACLs and quotas. The command can be repeated, deletes no
-    /// topic, and takes nothing away without --prune.
+    /// The file has partners, topics, grants, budgets, feeds, requests, ACLs and quotas. The command can be repeated,
+    /// deletes no topic, and takes nothing away without --prune.
     Apply(apply::Arguments),
     /// Get an alert when a topic is silent for too long.
     ///

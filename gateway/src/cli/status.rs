@@ -295,7 +295,7 @@ fn request(Request { partner, topics, write, purpose, content, .. }: &Request, f
     match content {
         Some(content) => {
             format!(
-                "{partner} asks to read the {content} in your topic {topics}, which it calls {purpose:?}\n  to create and share it: {command}"
+                "{partner} asks to read the {content} in your topic {topics}, which it calls {purpose:?}\n  to share it, and create it if need be: {command}"
             )
         }
         None => format!("{partner} asks to {verb} {topics}: {purpose}\n  to agree: {command}"),

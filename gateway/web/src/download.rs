@@ -68,7 +68,8 @@ impl Download {
     }
 }
 
-/// Returns the stem of a receipt or certificate that is named after its document, such as `Invoice 17.pdf - certificate`.
+/// Returns the stem of a receipt or certificate that is named after its document, such as `Invoice 17.pdf -
+/// certificate`.
 pub(crate) fn stem_after(document: &str, query: &Fields) -> String {
     let leaf = document.rsplit(['/', '\\']).find(|part| !part.is_empty()).unwrap_or("document");
     let title = &leaf[..leaf.floor_char_boundary(TITLE_BYTES_MAX)];

@@ -185,7 +185,7 @@ impl Site {
                 Loaded::Exchanged(Box::pin(exchange::load(self, &viewer, &query, Direction::Received)).await)
             }
             exchange::SEARCH => Loaded::Searched(Box::pin(exchange::search::load(self, &viewer, &query)).await),
-            requests::CONFIRM => Loaded::Sharing(Box::pin(requests::load(&self.broker, &viewer, &query)).await),
+            paths::CONFIRM_SHARING => Loaded::Sharing(Box::pin(requests::load(&self.broker, &viewer, &query)).await),
             pages::evidence::CONTENT => {
                 let download = Box::pin(pages::evidence::download(&self.broker, &viewer, &query)).await;
                 return missing.attach(download.unwrap_or_else(|reason| not_downloaded(&viewer, &reason)));
@@ -198,7 +198,7 @@ impl Site {
                 let download = Box::pin(files::receipt(&self.broker, &viewer, &query)).await;
                 return download.unwrap_or_else(|reason| not_downloaded(&viewer, &reason));
             }
-            statement::PATH => {
+            paths::STATEMENT => {
                 let download = Box::pin(statement::download(&self.broker, &viewer, &query)).await;
                 return download.unwrap_or_else(|Refused(status, reason)| response::text(status, &reason));
             }

@@ -1,4 +1,4 @@
-//! This module defines the paths of the sign-in. Pages link to them, and `secure` serves them.
+//! This module defines the paths that one module links to and another serves.
 
 pub(crate) const SIGN_IN: &str = "/ui/sign-in";
 pub(crate) const SIGN_OUT: &str = "/ui/sign-out";
@@ -6,3 +6,7 @@ pub(crate) const SIGN_OUT: &str = "/ui/sign-out";
 pub(crate) const TO_PROVIDER: &str = "/ui/sign-in/provider";
 /// The provider sends the browser back to this path.
 pub(crate) const FROM_PROVIDER: &str = "/ui/sign-in/callback";
+/// The page on which an operator confirms that a requested topic is shared although it exists.
+pub(crate) const CONFIRM_SHARING: &str = "/ui/request";
+/// The download of a monthly statement.
+pub(crate) const STATEMENT: &str = "/ui/statement";

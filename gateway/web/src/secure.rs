@@ -126,11 +126,12 @@ async fn change(
     let (notice, next) = match Box::pin(actions::perform(&door.site.broker, &viewer, path, &form)).await {
         Ok(actions::Done { sentence, secret, next }) => {
             tracing::info!(?user, %address, action = path, result = ?sentence, "a change on the web page");
-            (Notice::Done(sentence, secret), next)
+            (Some(Notice::Done(sentence, secret)), next)
         }
-        Err(error) => (Notice::Refused(error.to_string()), error.next()),
+        Err(actions::ActionError::Unconfirmed(address)) => (None, Some(address)),
+        Err(error) => (Some(Notice::Refused(error.to_string())), None),
     };
-    *session.notice.lock() = Some(notice);
+    *session.notice.lock() = notice;
     response::redirect(next.as_deref().unwrap_or(form.next()))
 }
 

@@ -1,6 +1,7 @@
 //! Serves a monthly statement as one ZIP file, which is written while it is sent.
 
 use crate::pages::exchange::find_partner;
+use crate::paths::STATEMENT;
 use crate::request::Fields;
 use crate::response;
 use crate::viewer::Viewer;
@@ -10,6 +11,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream;
 use jiff::ZonedDateTime;
+use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -23,13 +25,12 @@ use waybill_consensus::node::Awaited;
 use waybill_ledger::evidence::SourceError;
 use waybill_node::hurrying::{self, Scope};
 use waybill_protocol::text::plain;
-use waybill_receipts::statement::{Month, Query, Restriction, TABLE_FILE};
+use waybill_receipts::statement::{Month, PLAIN_TABLE_FILE, Query, Restriction, TABLE_FILE};
 use waybill_tasks::{block_on, spawn_blocking};
 use zip::write::{SimpleFileOptions, StreamWriter};
 use zip::{DateTime, ZipWriter};
 
-pub(crate) const PATH: &str = "/ui/statement";
-/// The table's rows arrive between the receipts, so they wait in memory. A longer table continues in further files.
+/// A table's rows arrive between the receipts, so they wait in memory. A longer table continues in further files.
 const TABLE_BYTES_MAX: usize = 32 << 20;
 const PIECE_BYTES: usize = 64 << 10;
 
@@ -41,7 +42,7 @@ pub(crate) async fn download(broker: &Arc<Broker>, viewer: &Viewer, fields: &Fie
         viewer.session().map_err(|_| Refused(StatusCode::FORBIDDEN, "Sign in to download a statement.".into()))?;
     let ledgers = &broker.ledgers;
     let partner = find_partner(ledgers, viewer, fields.text("partner")).map_err(|reason| {
-        viewer.note_refusal("page", PATH, &reason);
+        viewer.note_refusal("page", STATEMENT, &reason);
         Refused(StatusCode::NOT_FOUND, reason)
     })?;
     let month: Month = fields
@@ -59,7 +60,14 @@ pub(crate) async fn download(broker: &Arc<Broker>, viewer: &Viewer, fields: &Fie
     let name = format!("statement-{partner}-{month}.zip");
     let begun =
         session.begin(Change::export("partner", "statement", partner.as_str()).with("month", month.to_string()));
-    let query = Query { org: ledgers.org.clone(), partner, month, now_ms: ledgers.now_ms(), restriction };
+    let query = Query {
+        org: ledgers.org.clone(),
+        partner,
+        month,
+        now_ms: ledgers.now_ms(),
+        restriction,
+        has_plain_table: true,
+    };
     let (pieces, mut body) = mpsc::channel(1);
     let mut archive = Archive::new(pieces.clone(), &viewer.zone.at(query.now_ms), TABLE_BYTES_MAX);
     let broker = broker.clone();
@@ -94,11 +102,16 @@ struct Archive {
     /// It is `None` once the archive is finished.
     zip: Option<ZipWriter<StreamWriter<BufWriter<ToBrowser>>>>,
     options: SimpleFileOptions,
-    /// The table's header, and the rows that are not written yet.
+    /// The tables, by their names.
+    tables: BTreeMap<String, Table>,
+    rows_bytes_max: usize,
+}
+
+/// A table's header, and its rows that are not written yet.
+struct Table {
     header: Vec<u8>,
     rows: Vec<u8>,
-    rows_bytes_max: usize,
-    tables_written: usize,
+    files_written: usize,
 }
 
 impl Archive {
@@ -108,41 +121,44 @@ impl Archive {
         Archive {
             zip: Some(ZipWriter::new_stream(BufWriter::with_capacity(PIECE_BYTES, ToBrowser(pieces)))),
             options: SimpleFileOptions::default().last_modified_time(modified.unwrap_or_default()),
-            header: Vec::new(),
-            rows: Vec::new(),
+            tables: BTreeMap::new(),
             rows_bytes_max,
-            tables_written: 0,
         }
     }
 
-    /// Takes a whole file, or the next piece of the table.
+    /// Takes a whole file, or the next piece of a table.
     fn add(&mut self, name: &str, bytes: Vec<u8>) -> Result<(), SourceError> {
-        match name {
-            TABLE_FILE if self.header.is_empty() => self.header = bytes,
-            TABLE_FILE => {
-                if self.rows.len() >= self.rows_bytes_max {
-                    self.write_table()?;
-                }
-                self.rows.extend(bytes);
-            }
-            _ => self.write(name, &[&bytes])?,
+        if ![TABLE_FILE, PLAIN_TABLE_FILE].contains(&name) {
+            return self.write(name, &[&bytes]);
         }
+        let table = match self.tables.remove(name) {
+            None => Table { header: bytes, rows: Vec::new(), files_written: 0 },
+            Some(mut table) => {
+                if table.rows.len() >= self.rows_bytes_max {
+                    self.write_table(name, &mut table)?;
+                }
+                table.rows.extend(bytes);
+                table
+            }
+        };
+        self.tables.insert(name.to_owned(), table);
         Ok(())
     }
 
     fn finish(&mut self) -> Result<(), SourceError> {
-        self.write_table()?;
+        for (name, mut table) in std::mem::take(&mut self.tables) {
+            self.write_table(&name, &mut table)?;
+        }
         Ok(self.zip.take().ok_or("the archive is finished")?.finish()?.flush()?)
     }
 
-    fn write_table(&mut self) -> Result<(), SourceError> {
-        self.tables_written += 1;
-        let name = match self.tables_written {
-            1 => TABLE_FILE.to_owned(),
-            number => TABLE_FILE.replace('.', &format!("-{number}.")),
+    fn write_table(&mut self, name: &str, table: &mut Table) -> Result<(), SourceError> {
+        table.files_written += 1;
+        let name = match table.files_written {
+            1 => name.to_owned(),
+            number => name.replace('.', &format!("-{number}.")),
         };
-        let rows = std::mem::take(&mut self.rows);
-        self.write(&name, &[&self.header.clone(), &rows])
+        self.write(&name, &[&table.header, &std::mem::take(&mut table.rows)])
     }
 
     fn write(&mut self, name: &str, parts: &[&[u8]]) -> Result<(), SourceError> {

@@ -53,7 +53,8 @@ pub(crate) async fn download(site: &Site, viewer: &Viewer, form: &Fields) -> Res
     Ok(response::with(reply, CONTENT_LENGTH, &file.manifest.size.to_string()))
 }
 
-/// Identifies who would get a file. A form carries this, so that a file never goes to somebody whom the page did not name.
+/// Identifies who would get a file. A form carries this, so that a file never goes to somebody whom the page did not
+/// name.
 pub(crate) fn recipients_digest(outlook: &Outlook) -> String {
     let names = [&outlook.recipients[..], &outlook.unanswered].concat().join(" ");
     format!("{:.16}", Hasher::digest(b"waybill-recipients", names.as_bytes()).to_string())

@@ -4,8 +4,8 @@
 //! reported it. A report only adds offsets that no earlier report covered, so an offset's evidence takes one lookup to
 //! find. That evidence never changes, except for [`Level::Rechecked`] and [`Level::ReItemised`].
 
-use super::keys::{Key, Track};
-use super::stage::{Stage, stored};
+use super::keys::{Key, Track, tracks_prefix};
+use super::stage::{Stage, decode, stored};
 use super::{GlobalLedger, StoreError};
 use crate::epochs::Terms;
 use crate::evidence::{About, LedgerSource, Level, Report, SourceError};
@@ -515,6 +515,20 @@ impl GlobalLedger {
         all.retain(|erasure| erasure.first <= *offsets.end() && erasure.last >= *offsets.start());
         all.extend(self.erasures_with_leaves(ledger, offsets)?.into_iter().map(|(erasure, _)| erasure));
         Ok(all)
+    }
+
+    /// Returns the organisations that have signed for anything on a ledger. Unlike the partition's state, this still
+    /// has those that have left the network. It takes one look-up for each.
+    pub fn receivers(&self, ledger: LedgerId) -> Result<Vec<OrgId>, StoreError> {
+        let all = [&tracks_prefix(ledger)[..], &[Level::Received as u8]].concat();
+        let mut receivers = Vec::new();
+        let mut end = [&all[..], &[u8::MAX]].concat();
+        while let Some((key, _)) = self.archive.range(all.clone()..end).next_back().transpose()? {
+            let (org, _): (OrgId, (Option<OrgId>, Offset)) = decode(&key, &key[all.len()..])?;
+            end = [&all[..], &org.to_bytes()].concat();
+            receivers.push(org);
+        }
+        Ok(receivers)
     }
 
     /// The highest offset that an organisation has signed for.

@@ -248,7 +248,8 @@ pub struct Configure {
 }
 codec_struct!(Configure { resource, settings });
 
-/// Changes one of our choices as the reader of a topic, provided that it still has the value which the proposer has seen.
+/// Changes one of our choices as the reader of a topic, provided that it still has the value which the proposer has
+/// seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choose {
     /// The topic that the choice is about, by its id or its name.

@@ -26,7 +26,7 @@ pub type WaitingTerms = BTreeMap<OrgId, Arc<Terms>>;
 /// What the holder of one invitation gets when it joins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Terms {
-    /// The invitation.
+    /// The invitation that these terms belong to. No other code for the same name gets them.
     pub code: IssuedCode,
     /// The terms that have yet to take effect.
     pub waiting: BTreeSet<Term>,
@@ -117,7 +117,7 @@ codec_enum!(TermsCommand {
 pub enum TermSubject {
     /// A grant, without its expiry.
     Grant(Grant),
-    /// The budget.
+    /// The budget, of which a partner has one.
     Budget,
     /// The choice about a topic that has this name.
     Choice(String, String),

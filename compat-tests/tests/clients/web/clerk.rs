@@ -7,7 +7,7 @@ use std::io;
 use std::path::PathBuf;
 
 use serde_json::json;
-use waybill_compat_tests::browser::{Browser, ENTER, TAB};
+use waybill_compat_tests::browser::{Browser, ENTER};
 use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{keyed, produce};
 use waybill_compat_tests::wait::{LIMIT, eventually};
@@ -20,6 +20,7 @@ use super::client::{Door, status};
 const MARKUP: &str = "\"'><i>&amp;<img src=x onerror=alert(1)>";
 /// The files' names that begin with this belong to initech.
 const SECRET: &str = "turbine";
+const JARGON: [&str; 4] = ["topic", "partition", "offset", "batch"];
 const PAGES: [&str; 8] = [
     "/",
     "/ui/sent?partner=globex",
@@ -84,6 +85,80 @@ fn listing_pulls_nothing_and_a_download_signs() {
     browser.press_in("still at globex", "File");
     assert_eq!(fs::read(downloaded(acme, "scan.tif")).unwrap(), b"a scan");
     browser.wait_for("received from globex on");
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn a_file_keeps_its_row_when_it_is_refused_replaced_or_deleted_or_its_receiver_leaves() {
+    let _turn = turn::take();
+    let mut office = Office::open();
+    let Office { acme, globex, browser, .. } = &office;
+    acme.says("topic alter credit-notes --set file.delete.delay.ms=0");
+    office.go("/ui/sent?partner=globex");
+    browser.wait_for("globex will get these files");
+    ["a.pdf", "b.pdf", "c.pdf"].iter().for_each(|name| browser.drop_file(&office.write(name, "1 EUR")));
+    browser.press("Send");
+    browser.wait_for("Sent 3 files to globex.");
+    office.write("a.pdf", "20 EUR");
+    acme.says("file send credit-notes a.pdf --wait");
+    acme.says("file rm credit-notes b.pdf");
+    acme.says("file rm credit-notes c.pdf --erase --reason asked");
+
+    // We may only write there, so our node cannot know that the name is taken.
+    fs::write(globex.path("taken.pdf"), "globex's").unwrap();
+    globex.says("file send inbox taken.pdf");
+    globex.says("access grant acme inbox --write");
+    office.write("taken.pdf", "acme's");
+    eventually("acme may write", LIMIT, || acme.run("file send globex.inbox taken.pdf").status.success().then_some(()));
+    browser.wait_for("will not be delivered: globex has a file of this name already");
+    eventually("the replaced version is dropped", LIMIT, || {
+        acme.run("file get credit-notes a.pdf --version 1 -o -").stderr.contains("bytes are gone").then_some(())
+    });
+
+    acme.says("remove globex");
+    office.acme.kill();
+    office.acme.start();
+    let Office { acme, browser, door, clerk, .. } = &office;
+    browser.sign_in(&door.address, clerk, PASSWORD);
+    browser.follow("globex");
+    for text in ["globex has left the network", "replaced by another file", "b.pdf 5 B · no longer stored"] {
+        browser.wait_for(text);
+    }
+    assert_eq!(browser.text().matches("received by globex").count(), 3, "{}", browser.text());
+    assert!(!browser.text().contains("c.pdf"));
+    office.go("/ui/search?q=B.PDF");
+    browser.wait_for("1 file with this in the name");
+    browser.download_in("b.pdf", "Certificate");
+    let mut verify = acme.command("receipt verify --file b.pdf");
+    let verified = command::run(verify.arg(downloaded(acme, "b.pdf")), b"", LIMIT).expect_success("verify");
+    assert!(verified.text().contains("the whole file matches"));
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_page_shows_what_a_requested_topic_holds_before_it_is_shared() {
+    let _turn = turn::take();
+    let acme = Machine::founder("acme");
+    let mut globex = Machine::guest(&acme.invite("globex"), false);
+    globex.kill();
+    let door = Door::add_to(&globex.path("node/node.toml"));
+    globex.start();
+    command::run(&mut globex.command("password root"), PASSWORD.as_bytes(), LIMIT).expect_success("password");
+    fs::write(globex.path("salaries.csv"), "secret").unwrap();
+    globex.says("file send papers salaries.csv");
+    eventually("acme may ask", LIMIT, || {
+        let mut asking = acme.command("access ask globex.papers --files --label");
+        command::run(asking.arg(MARKUP), b"", LIMIT).status.success().then_some(())
+    });
+
+    let browser = Browser::start();
+    browser.sign_in(&door.address, "root", PASSWORD);
+    browser.wait_for(&format!("acme asks to read papers, which it calls “{MARKUP}”"));
+    browser.press("Review and share");
+    browser.wait_for("It holds 1 file (newest: \"salaries.csv\")");
+    assert!(!globex.says("access").contains("acme may read") && !browser.text().contains("Not done"));
+    browser.press("Yes, share it");
+    browser.wait_for("acme may read papers");
 }
 
 mod full_run {
@@ -185,7 +260,7 @@ impl Office {
             return [document.title, document.body.textContent, ...[...document.querySelectorAll('*')].flatMap(read)].join(' ')",
         );
         let words = words.as_str().unwrap().to_lowercase();
-        for word in ["topic", "partition", "offset", "batch", "to-initech", SECRET] {
+        for word in JARGON.into_iter().chain(["to-initech", SECRET]) {
             assert!(!words.contains(word), "{word:?} is in: {words}");
         }
         assert_eq!(self.browser.run("return document.querySelectorAll('i, [onerror]').length"), 0);
@@ -214,6 +289,7 @@ impl Office {
         browser.press("Send");
         browser.wait_for(&format!("Sent {name} to globex."));
         browser.wait_for("waiting for globex");
+        browser.wait_for("globex is offline");
         self.check_page();
 
         self.globex.start();
@@ -303,6 +379,10 @@ impl Office {
         let mut archive = zip::ZipArchive::new(file).unwrap();
         let table = io::read_to_string(archive.by_name("statement.csv").unwrap()).unwrap();
         assert!(table.contains("Rechnung 2027-001") && table.contains("Gutschrift"), "{table}");
+        let plain = io::read_to_string(archive.by_name("documents.csv").unwrap()).unwrap();
+        assert_eq!(plain.lines().count(), table.lines().count());
+        assert!(plain.contains("\nsent,1 record,orders,20") && plain.ends_with(",received\r\n"), "{plain}");
+        assert!(JARGON.iter().all(|word| !plain.contains(word)), "{plain}");
         for index in 0..archive.len() {
             let mut bytes = Vec::new();
             io::copy(&mut archive.by_index(index).unwrap(), &mut bytes).unwrap();
@@ -313,22 +393,14 @@ impl Office {
 
     fn the_keyboard_is_enough(&self) {
         let browser = &self.browser;
-        let tab_to = |text: &str| {
-            let is_reached = (0..30).any(|_| {
-                browser.type_keys(TAB);
-                browser.run("return document.activeElement.innerText") == text
-            });
-            assert!(is_reached, "Tab does not reach {text}");
-            browser.type_keys(ENTER);
-        };
         self.go("/");
-        tab_to("Sent");
+        browser.tab_to("Sent");
         browser.wait_for("globex will get these files");
         browser.choose("Files to send", self.write("by keyboard.pdf", "1 EUR").to_str().unwrap());
-        tab_to("Send");
+        browser.tab_to("Send");
         browser.wait_for("Sent by keyboard.pdf to globex.");
         browser.wait_for("by keyboard.pdf 5 B");
-        tab_to("File");
+        browser.tab_to("File");
         downloaded(&self.acme, "by keyboard.pdf");
     }
 

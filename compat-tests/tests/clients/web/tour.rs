@@ -1,7 +1,7 @@
 //! Tests how an operator watches an exchange on the web page, and decides on what is waiting.
 
 use waybill_compat_tests::binary;
-use waybill_compat_tests::browser::{Browser, ENTER, TAB};
+use waybill_compat_tests::browser::{Browser, ENTER};
 use waybill_compat_tests::librdkafka::{commit, create_shared_topic, create_topic, keyed, produce, read_all, texts};
 use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::turn;
@@ -155,22 +155,14 @@ fn dev_takes_no_guests(data: &Data, browser: &Browser) {
 }
 
 fn the_keyboard_is_enough(browser: &Browser) {
-    let tab_to = |text: &str| {
-        let reached = (0..20).any(|_| {
-            browser.type_keys(TAB);
-            browser.run("return document.activeElement.innerText") == text
-        });
-        assert!(reached, "Tab does not reach {text}");
-        browser.type_keys(ENTER);
-    };
     browser.follow("Overview");
-    tab_to("Topics");
+    browser.tab_to("Topics");
     browser.wait_for("Throughput");
     browser.type_keys(&format!("/PAY{ENTER}"));
     browser.wait_until_gone("orders");
     browser.wait_for("payments");
-    tab_to("Skip to content");
-    tab_to("payments");
+    browser.tab_to("Skip to content");
+    browser.tab_to("payments");
     browser.wait_for("Sequenced by");
 }
 

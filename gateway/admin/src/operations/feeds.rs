@@ -115,7 +115,8 @@ impl AdminCommand for FeedCommand {
     }
 }
 
-/// Finds the topic that an operator has named or, failing that, takes the name for a partner's topic that has yet to come.
+/// Finds the topic that an operator has named or, failing that, takes the name for a partner's topic that has yet to
+/// come.
 fn find_feed(ledgers: &Ledgers, session: &Session, name: &str) -> Result<FeedTopic, LookupError> {
     let unknown = match find_topic(session, name) {
         Ok(topic) => return Ok(FeedTopic::from(&topic)),

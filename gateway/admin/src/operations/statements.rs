@@ -84,7 +84,8 @@ impl StatementTurn {
         Ok(StatementTurn { _permit: RUNNING.try_acquire().map_err(busy)? })
     }
 
-    /// Writes a statement's files. It blocks, and the caller must have checked that the user may see what the query covers.
+    /// Writes a statement's files. It blocks, and the caller must have checked that the user may see what the query
+    /// covers.
     pub fn write(self, broker: &Broker, session: &Session, query: &Query, files: Files<'_>) -> Result<(), SourceError> {
         let node = &broker.ledgers.consensus;
         let local_of = |ledger| Local {
@@ -156,5 +157,12 @@ fn query(ledgers: &Ledgers, query: &str) -> Result<Query, Refused> {
     }
     let known = ledgers.system().roster().organisations_ever().find(|org| org.as_str() == partner).cloned();
     let partner = known.ok_or_else(|| Refused::bad_request(format!("{partner} has never been in the network")))?;
-    Ok(Query { org: ledgers.org.clone(), partner, month, now_ms: ledgers.now_ms(), restriction: None })
+    Ok(Query {
+        org: ledgers.org.clone(),
+        partner,
+        month,
+        now_ms: ledgers.now_ms(),
+        restriction: None,
+        has_plain_table: false,
+    })
 }

@@ -4,19 +4,21 @@
 //! granting one of her topics to a further partner takes it from her, and a partner gains nothing by choosing a name.
 
 use std::collections::BTreeSet;
+use waybill_ledger::global::StoreError;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::ledgers::Ledgers;
+use waybill_storage::hint::Hint;
 use waybill_types::access::PartnerOperation;
 use waybill_types::entry::Policy;
-use waybill_types::{OrgId, TopicId};
+use waybill_types::{LedgerId, OrgId, TopicId};
 
 /// The organisations that a topic concerns, now or earlier. Its owner is in both sets. Former parties count because the
 /// topic still has their records and signatures.
 #[derive(Clone, Debug, Default)]
 pub struct Parties {
-    /// Those that may read the topic, could once, or will once they accept it.
+    /// The organisations that may read the topic, could once, or will once they accept it.
     pub readers: BTreeSet<OrgId>,
-    /// Those that may write to it, have done so, or may once they accept it.
+    /// The organisations that may write to it, have done so, or may once they accept it.
     pub writers: BTreeSet<OrgId>,
 }
 
@@ -37,6 +39,9 @@ impl Parties {
             replica.reader.config().inspect(|config| parties.add(&config.readers, &config.writers));
             let involved = replica.reader.involved();
             parties.add(involved.former_readers.keys(), &involved.senders);
+            // A topic whose readers are unknown must not count as anybody's.
+            let departed = departed_readers(ledgers, replica.ledger).or_log("no clerk may use the topic");
+            parties.readers.extend(departed.unwrap_or_else(|| system.roster().organisations_ever().cloned().collect()));
         }
         parties
     }
@@ -45,6 +50,17 @@ impl Parties {
         self.readers.extend(readers.into_iter().cloned());
         self.writers.extend(writers.into_iter().cloned());
     }
+}
+
+/// Returns the readers that have signed for something on a ledger, and have left the network since. A partition does not
+/// count them as former readers, unless their access had ended before.
+pub(crate) fn departed_readers(ledgers: &Ledgers, ledger: LedgerId) -> Result<Vec<OrgId>, StoreError> {
+    let system = ledgers.system();
+    let roster = system.roster();
+    if roster.organisations_ever().all(|org| !roster.has_left(org)) {
+        return Ok(Vec::new());
+    }
+    Ok(ledgers.consensus.global().receivers(ledger)?.into_iter().filter(|org| roster.has_left(org)).collect())
 }
 
 /// Whether the clerk for `partners` may perform an operation on a topic, unless an ACL denies it.

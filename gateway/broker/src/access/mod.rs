@@ -24,6 +24,7 @@ mod typed_names;
 
 pub use acls::Acls;
 pub use clerks::Parties;
+pub(crate) use clerks::departed_readers;
 pub use operating::EvidenceTopic;
 pub use stopped::StoppedReaders;
 pub use trail::Login;

@@ -201,8 +201,8 @@ impl Session {
         own.chain(in_force.map(Rule::Partner)).collect()
     }
 
-    /// Returns the [rules](Self::rules), and the grants that wait for a partner to join. Whoever removes rules must also
-    /// find those, or the partner would get them later.
+    /// Returns the [rules](Self::rules), and the grants that wait for a partner to join. Whoever removes rules must
+    /// also find those, or the partner would get them later.
     pub fn removable_rules(&self) -> BTreeSet<Rule> {
         let mut rules = self.rules();
         rules.extend(terms::waiting_grants(&self.gate.ledgers).into_iter().map(Rule::Partner));

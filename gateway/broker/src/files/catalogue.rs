@@ -8,10 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use waybill_ledger::manifest::Manifest;
+use waybill_types::files::DropReason;
 use waybill_types::{Offset, OrgId};
 
 /// The maximum number of files in a topic, counting replaced versions that have not been dropped yet.
 pub const FILES_MAX: usize = 2_000_000;
+
+/// How many dropped versions the catalogue remembers. A search reads the manifests of all of them.
+const DROPPED_MAX: usize = 10_000;
 
 /// A file in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,11 +98,20 @@ pub(super) struct Catalogue {
     names: BTreeMap<(Arc<str>, Offset), Offset>,
     /// The names with more than one version.
     pub repeated: BTreeSet<Arc<str>>,
+    /// The time and the sender of the newest dropped versions, by their manifests' offsets. Their names are not kept,
+    /// so that an erasure has nothing to remove here.
+    pub dropped: BTreeMap<Offset, (u64, OrgId)>,
 }
 
 impl Catalogue {
     pub fn new(owner: OrgId) -> Self {
-        Catalogue { owner, versions: BTreeMap::new(), names: BTreeMap::new(), repeated: BTreeSet::new() }
+        Catalogue {
+            owner,
+            versions: BTreeMap::new(),
+            names: BTreeMap::new(),
+            repeated: BTreeSet::new(),
+            dropped: BTreeMap::new(),
+        }
     }
 
     pub fn add(&mut self, version: Version) {
@@ -126,9 +139,19 @@ impl Catalogue {
         }
     }
 
-    pub fn remove(&mut self, file: Offset) {
+    pub fn remove(&mut self, file: Offset) -> Option<Box<Version>> {
         self.unname(file);
-        self.versions.remove(&file);
+        self.versions.remove(&file)
+    }
+
+    /// Remembers a dropped version, since its sender still wants to know what became of it, and to prove that.
+    pub fn note_dropped(&mut self, manifest: Offset, time_ms: u64, sender: OrgId, reason: DropReason) {
+        if reason != DropReason::Erased {
+            self.dropped.insert(manifest, (time_ms, sender));
+        }
+        if self.dropped.len() > DROPPED_MAX {
+            self.dropped.pop_first();
+        }
     }
 
     pub fn get(&self, file: Offset) -> Option<&Version> {
@@ -275,7 +298,7 @@ mod tests {
             let files =
                 [Vec::from_iter(current), replaced, refused].map(|it| Vec::from_iter(it.iter().map(|it| it.file)));
             assert_eq!(files, [vec![3], vec![0, 2], vec![1, 4]]);
-            (1..5).for_each(|file| catalogue.remove(file));
+            (1..5).for_each(|file| drop(catalogue.remove(file)));
             assert!(catalogue.repeated.is_empty());
         }
     }

@@ -11,6 +11,7 @@
 //! So a stranger that declines a topic which is offered to everybody does not hold up any delivery.
 
 use super::FileError;
+use crate::access::departed_readers;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_ledger::evidence::Level;
@@ -120,7 +121,7 @@ fn deliveries_by(
     let global = ledgers.consensus.global();
     let mut deliveries = recipients(ledgers, partition, sender);
     let mut signers = readers_ever(partition);
-    signers.extend(deliveries.keys().cloned());
+    signers.extend(deliveries.keys().cloned().chain(departed_readers(ledgers, partition.replica.ledger)?));
     for org in signers.into_iter().filter(|org| org != sender) {
         let stated = |level| global.stated(partition.replica.ledger, level, &org, offset);
         if let Some(checked) = stated(level)? {

@@ -71,7 +71,16 @@ impl Position {
         while !pages.is_finished() {
             let entries = pages.next_page()?;
             self.next = pages.searched_until();
-            entries.iter().filter(|entry| entry.dropped.is_none()).for_each(|entry| self.add(log, entry));
+            for entry in &entries {
+                match entry.dropped {
+                    None => self.add(log, entry),
+                    Some(reason) if entry.is_manifest() => {
+                        let sender = entry.sender.clone();
+                        log.catalogue.write().note_dropped(entry.base_offset, entry.time_ms, sender, reason);
+                    }
+                    Some(_) => {}
+                }
+            }
             if !pages.is_finished() {
                 tokio::task::yield_now().await;
             }
@@ -81,8 +90,10 @@ impl Position {
                 // The state machine has checked who drops an upload.
                 self.uploads.remove(&dropped.file);
                 let mut catalogue = log.catalogue.write();
-                if catalogue.get(dropped.file).is_some_and(|version| dropped.counts_for(&version.sender)) {
-                    catalogue.remove(dropped.file);
+                if catalogue.get(dropped.file).is_some_and(|version| dropped.counts_for(&version.sender))
+                    && let Some(version) = catalogue.remove(dropped.file)
+                {
+                    catalogue.note_dropped(version.manifest, version.time_ms, version.sender, dropped.reason);
                 }
                 drop(catalogue);
                 if dropped.reason == DropReason::Refused
@@ -102,6 +113,7 @@ impl Position {
             catalogue.remove(file);
             log.truncated.lock().extend((manifest >= log_start).then_some(file));
         }
+        catalogue.dropped.extract_if(..log_start, |_, _| true).for_each(drop);
         let erasures = reader.erasures();
         let erased_own = erasures.by(None).iter().filter(|erasure| erasure.is_own()).count();
         if std::mem::replace(&mut self.erased_own, erased_own) != erased_own {

@@ -1,23 +1,29 @@
-//! This module lists the newest files of a topic from the catalogue alone.
+//! This module lists the newest files of a topic from the catalogue, and from our own copies of dropped files' manifests.
 //!
-//! Unlike a [`FileTopic`](super::FileTopic), a shelf does not count as a use of its topic. So it wakes no dormant topic,
-//! pulls no manifest beyond a partner's budget, and signs for nothing.
+//! Unlike a [`FileTopic`](super::FileTopic), a shelf does not count as a use of its topic. So it wakes no dormant
+//! topic, pulls no manifest beyond a partner's budget, and signs for nothing.
 
 use super::catalogue::{Catalogue, Version};
-use super::log::{FileTopicState, concerns};
+use super::log::{AT_ONCE, FileTopicState, concerns};
 use super::{Delivery, FileError, Files, delivery};
 use crate::access::Session;
+use crate::exchange::disclose::own_copies;
 use crate::spelling;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
+use waybill_ledger::manifest::Manifest;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::partition::Withheld;
+use waybill_storage::hint::Hint;
+use waybill_types::files::DropReason;
 use waybill_types::{Offset, OrgId};
 
 /// How long a listing waits for the catalogue to have the files that this node has already executed.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long a listing waits for the manifests of dropped files, which another of our nodes may have.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many versions are looked at under one lock, before other tasks get their turn.
 const SCANNED_AT_ONCE: usize = 2048;
 
@@ -37,6 +43,8 @@ pub struct Selection<'a> {
     pub text: &'a str,
     /// Only the files whose [position](Shelved::position) is lower.
     pub before: Option<(u64, Offset)>,
+    /// Whether to include the versions that are dropped, while our nodes have their manifests. Erased ones are not.
+    pub with_dropped: bool,
 }
 
 /// The result of a listing.
@@ -65,6 +73,8 @@ pub struct Shelved {
     pub time_ms: u64,
     /// Whether its name stands for another version.
     pub is_replaced: bool,
+    /// Why its bytes are gone, if they are.
+    pub dropped: Option<DropReason>,
 }
 
 impl Shelved {
@@ -107,45 +117,77 @@ impl Files {
 impl Shelf {
     /// Returns up to `limit` of the selected files. The time grows with the number of files in the topic.
     pub async fn newest(&self, selection: Selection<'_>, limit: usize) -> Newest {
-        let Selection { senders, text, before } = selection;
+        let Selection { senders, text, before, with_dropped } = selection;
         let text = spelling::folded(text);
         let is_from = |sender: &OrgId| {
             self.only_sender.as_ref().is_none_or(|only| only == sender) && senders.is_none_or(|accepts| accepts(sender))
         };
-        let mut newest = Newest::default();
-        let mut kept = BTreeMap::new();
+        let mut found = Found { text, before, limit, kept: BTreeMap::new(), newest: Newest::default() };
         let mut rest = Some(Offset::MAX);
         while let Some(end) = rest.take() {
             {
                 let catalogue = self.log.catalogue.read();
                 for version in catalogue.versions_before(end).take(SCANNED_AT_ONCE) {
                     rest = Some(version.file);
-                    match &version.named {
-                        _ if !is_from(&version.sender) => continue,
-                        _ if text.is_empty() => {}
-                        Some(named) if spelling::folded(&named.name).contains(&text) => {}
-                        Some(_) => continue,
-                        None => {
-                            newest.unnamed += 1;
-                            continue;
-                        }
-                    }
-                    newest.total += 1;
-                    let position = (version.time_ms, version.manifest);
-                    let fits =
-                        kept.len() < limit || kept.first_key_value().is_some_and(|(oldest, _)| position > *oldest);
-                    if fits && before.is_none_or(|before| position < before) {
-                        kept.insert(position, shelved(&catalogue, version));
-                        if kept.len() > limit {
-                            kept.pop_first();
-                        }
+                    let name = version.named.as_ref().map(|named| &*named.name);
+                    if is_from(&version.sender) && found.counts(name) && found.fits((version.time_ms, version.manifest))
+                    {
+                        found.keep(shelved(&catalogue, version));
                     }
                 }
             }
             tokio::task::yield_now().await;
         }
-        newest.files = kept.into_values().rev().collect();
-        newest
+        if with_dropped {
+            let dropped = {
+                let catalogue = self.log.catalogue.read();
+                let selected = catalogue.dropped.iter().rev().filter(|(_, (_, sender))| is_from(sender));
+                Vec::from_iter(selected.map(|(manifest, (time_ms, _))| (*time_ms, *manifest)))
+            };
+            self.add_dropped(&mut found, &dropped).await;
+        }
+        Newest { files: found.kept.into_values().rev().collect(), ..found.newest }
+    }
+
+    /// Adds the dropped versions at these positions, which descend. Without a text, it reads only those that fit the page.
+    async fn add_dropped(&self, found: &mut Found, positions: &[(u64, Offset)]) {
+        let reads_all = !found.text.is_empty();
+        for some in positions.chunks(if reads_all { AT_ONCE } else { found.limit.max(1) }) {
+            let wanted = some.iter().rev().filter(|position| reads_all || found.fits(**position));
+            let offsets = Vec::from_iter(wanted.map(|(_, offset)| *offset));
+            found.newest.total += some.len() - offsets.len();
+            let Some(files) = self.read_dropped(&offsets).await.or_log("the listing says that files are left out")
+            else {
+                found.newest.unnamed += offsets.len();
+                continue;
+            };
+            for file in files {
+                if found.counts(file.name.as_deref()) && found.fits(file.position()) {
+                    found.keep(file);
+                }
+            }
+        }
+    }
+
+    /// Returns those of the versions at these ascending offsets whose manifests we have sent or signed for, and still have.
+    async fn read_dropped(&self, offsets: &[Offset]) -> Result<Vec<Shelved>, FileError> {
+        let entries = self.log.entries(offsets)?;
+        let copies = Box::pin(own_copies(&self.log.exchange, &entries, Instant::now() + READ_TIMEOUT)).await?;
+        let read = entries.iter().zip(copies).filter(|(entry, _)| entry.dropped != Some(DropReason::Erased));
+        let files = read.filter_map(|(entry, copy)| {
+            let (name, json) = copy?.batch.as_single()?;
+            let Ok(manifest) = Manifest::parse(&name, &json) else { return None };
+            Some(Shelved {
+                name: Some(manifest.name.into()),
+                size: Some(manifest.size),
+                offset: entry.base_offset,
+                sender: entry.sender.clone(),
+                time_ms: entry.time_ms,
+                is_replaced: entry.dropped == Some(DropReason::Replaced),
+                dropped: entry.dropped,
+            })
+        });
+        Ok(files.collect())
     }
 
     /// Returns who has a file, as [`File::deliveries`](super::File::deliveries) does. This may read the disk.
@@ -159,6 +201,40 @@ impl Shelf {
     }
 }
 
+/// What a listing has found so far.
+struct Found {
+    /// The selection's text, folded.
+    text: String,
+    before: Option<(u64, Offset)>,
+    limit: usize,
+    /// The newest files that match, by their positions.
+    kept: BTreeMap<(u64, Offset), Shelved>,
+    newest: Newest,
+}
+
+impl Found {
+    /// Counts a file, and returns whether its name matches.
+    fn counts(&mut self, name: Option<&str>) -> bool {
+        let matches = self.text.is_empty() || name.is_some_and(|name| spelling::folded(name).contains(&self.text));
+        self.newest.total += usize::from(matches);
+        self.newest.unnamed += usize::from(!matches && name.is_none());
+        matches
+    }
+
+    /// Whether a file at this position belongs on the page, as far as is known yet.
+    fn fits(&self, position: (u64, Offset)) -> bool {
+        let is_newer = self.kept.first_key_value().is_some_and(|(oldest, _)| position > *oldest);
+        (self.kept.len() < self.limit || is_newer) && self.before.is_none_or(|before| position < before)
+    }
+
+    fn keep(&mut self, file: Shelved) {
+        self.kept.insert(file.position(), file);
+        if self.kept.len() > self.limit {
+            self.kept.pop_first();
+        }
+    }
+}
+
 fn shelved(catalogue: &Catalogue, version: &Version) -> Shelved {
     let name = version.named.as_ref().map(|named| named.name.clone());
     let current = |name: &Arc<str>| catalogue.history(name).current.map(|current| current.file);
@@ -169,5 +245,6 @@ fn shelved(catalogue: &Catalogue, version: &Version) -> Shelved {
         offset: version.manifest,
         sender: version.sender.clone(),
         time_ms: version.time_ms,
+        dropped: None,
     }
 }

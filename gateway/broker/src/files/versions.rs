@@ -1,4 +1,4 @@
-//! This module lists every version of a file that a topic has had. The catalogue forgets dropped files, so the versions
+//! This module lists every version of a file that a topic has had. The catalogue forgets dropped names, so the versions
 //! are read from their manifests.
 
 use super::log::AT_ONCE;

@@ -117,7 +117,8 @@ impl Disk {
 
     fn open_now(&self, state: &State) -> io::Result<Opened> {
         self.check_mounts(state)?;
-        // A pattern's own folder needs the configured mode and group too, or the partners' folders would be out of reach.
+        // A pattern's own folder needs the configured mode and group too, or the partners' folders would be out of
+        // reach.
         self.of_pattern.iter().flat_map(|it| &it.parent).try_for_each(|parent| self.create(parent).map(drop))?;
         let root = self.create(&self.folder.path)?;
         let temporary = self.temporary_dir.as_ref().map_or(Ok(root.clone()), |dir| self.create(dir))?;

@@ -22,7 +22,8 @@ const SIGNED_POLL: Duration = Duration::from_millis(100);
 const DELIVERIES_EVERY: Duration = Duration::from_millis(500);
 const DELIVERIES_AT_ONCE: usize = 1024;
 const READERS_EVERY: Duration = Duration::from_secs(5);
-/// How long a topic may be without a reader before an alert. An operator usually shares it just after adding its source.
+/// How long a topic may be without a reader before an alert. An operator usually shares it just after adding its
+/// source.
 const UNREAD_ALERT_AFTER: Duration = Duration::from_secs(15);
 const UNREAD_REPEAT_AFTER: Duration = Duration::from_secs(3600);
 

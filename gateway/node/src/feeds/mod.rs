@@ -92,7 +92,8 @@ impl FeedTopic {
         serde_json::from_str(&self.choice(ledgers, EXPECTS)?).ok()
     }
 
-    /// Sets or removes our expectation, for all our nodes. Repeating an expectation does not postpone its next deadline.
+    /// Sets or removes our expectation, for all our nodes. Repeating an expectation does not postpone its next
+    /// deadline.
     pub async fn expect(&self, ledgers: &Ledgers, expectation: Option<Expectation>) -> Result<(), Refusal> {
         if self.expecting(ledgers).map(|it| it.expectation) == expectation {
             return Ok(());

@@ -34,9 +34,9 @@ pub enum TermsError {
 /// What has become of an invitation, as far as this node can tell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// Its holder may still join, or only the node that has issued it can tell.
+    /// The holder of the code may still join, or only the node that has issued it can tell.
     Open,
-    /// Its holder has joined with it.
+    /// The holder has joined with the code.
     Redeemed,
     /// Nobody can join with it any more.
     Void,

@@ -408,9 +408,10 @@ mod tests {
             ("[[sink]]\ntopic = '*'\npath = 'in'", "as in *.invoices"),
             ("[[sink]]\ntopic = 'acme.inv*'\npath = 'in'", "as in *.invoices"),
             ("[[source]]\ntopic = '*.b'\npath = 'in'", "name a topic"),
-            ("[[sink]]\ntopic = '*.b'\npath = 'in'\n[[sink]]\ntopic = 'acme.b'\npath = 'in/acme'", "the same topic"),
-            ("[[sink]]\ntopic = '*.b'\npath = 'in'\n[[sink]]\ntopic = 'c'\npath = 'in'", "one partner could write"),
-            ("[[sink]]\ntopic = '*.b'\npath = 'in'\n[[sink]]\ntopic = '*.c'\npath = 'in/c'", "one partner could write"),
+            // The environment gives the second sink the path /srv/in.
+            ("[[sink]]\ntopic = '*.b'\npath = '/srv'\n[[sink]]\ntopic = 'acme.b'", "the same topic"),
+            ("[[sink]]\ntopic = '*.b'\npath = '/srv/in'\n[[sink]]\ntopic = 'c'", "one partner could write"),
+            ("[[sink]]\ntopic = '*.b'\npath = '/srv'\n[[sink]]\ntopic = '*.c'", "one partner could write"),
             ("[sink]\ntopic = 'b'", "the line [[sink]]"),
             ("[[sinks]]\ntopic = 'b'", "the line [[sink]]"),
             ("[[sink]]\ntopic = 'b'\npath = '~/in'", "`~` is not expanded"),

@@ -14,7 +14,9 @@ use waybill_test_wire::Client;
 fn every_route_and_page_takes_both_names_at_the_reader_and_at_the_owner() {
     for name in shared("both-routes") {
         for port in [network().globex.http, network().acme.http] {
-            for route in routes().into_iter().filter(|route| route.path.contains("{topic}")) {
+            // A request is for a topic that need not exist, so it has only the name that the partner has chosen.
+            let takes_both = |path: &str| path.contains("{topic}") && !path.starts_with("/v1/requests");
+            for route in routes().into_iter().filter(|route| takes_both(route.path)) {
                 let path = route.path.replace("{topic}", &name).replace("{partition}", "0").replace("{offset}", "0");
                 match route.path.starts_with("/v1/forks") {
                     true => expect(port, &path, 404, &format!("no fork of {name}-0")),

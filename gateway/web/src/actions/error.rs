@@ -63,10 +63,3 @@ pub(crate) enum ActionError {
     #[error("Nothing is shared yet. Read what the partner would get, and confirm it.")]
     Unconfirmed(String),
 }
-
-impl ActionError {
-    /// Returns the page to show with the error, or `None` to stay on the form's page.
-    pub fn next(self) -> Option<String> {
-        if let ActionError::Unconfirmed(address) = self { Some(address) } else { None }
-    }
-}

@@ -9,7 +9,7 @@ mod partners;
 
 use super::request::Fields;
 use super::viewer::Viewer;
-use error::ActionError;
+pub(crate) use error::ActionError;
 use std::sync::Arc;
 use waybill_admin::dispatch::{self, AdminCommand, CommandError};
 use waybill_admin::operations::alerts::Expecting;

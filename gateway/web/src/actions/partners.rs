@@ -1,7 +1,7 @@
 //! With these forms, super users decide on partners' access, acceptance, budgets, holds and invitations.
 
 use super::{APPROVE, ActionError, Done, HOLD, RELEASE, SHARE, UNSHARE, execute};
-use crate::pages::requests::CONFIRM;
+use crate::paths::CONFIRM_SHARING;
 use crate::request::{Fields, link};
 use crate::viewer::Viewer;
 use std::sync::Arc;
@@ -39,7 +39,8 @@ pub(super) async fn change_access(
         SHARE => Ok(format!("Granted, {end}: {}.", run(AccessChange::Grant { partner, topics, write, until }).await?)),
         UNSHARE => Ok(run(AccessChange::Revoke { partner, topics, read: !write, write }).await? + "."),
         APPROVE => {
-            let confirmation = link(CONFIRM, &[("partner", &partner), ("topic", asked), ("until", form.text("until"))]);
+            let confirmation =
+                link(CONFIRM_SHARING, &[("partner", &partner), ("topic", asked), ("until", form.text("until"))]);
             let as_shown = Some(form.text("as-shown").to_owned()).filter(|plan| !plan.is_empty());
             let command = AccessChange::Approve { partner, topics, write, until, as_shown };
             match dispatch::execute(broker, viewer.session().map_err(ActionError::Denied)?, command).await {

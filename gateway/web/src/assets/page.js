@@ -1,7 +1,7 @@
 // Keeps the page current, sends its forms without leaving it, and uploads files and dropped receipts. It also tells the node the browser's
 // time zone. Everything else works without this script.
 
-import { listChosen, sendChosen } from "./upload.js";
+import { addChosen, listChosen, sendChosen } from "./upload.js";
 
 const REFRESH_MS = 2000;
 const REFRESH_TIMEOUT_MS = 15000;
@@ -195,7 +195,7 @@ function drag(event) {
     verify([...files]);
     return;
   }
-  form.elements.files.files = files;
+  addChosen(form, files);
   form.closest("details")?.setAttribute("open", "");
   notice.replaceChildren();
   listChosen(form);

@@ -31,6 +31,15 @@ export function listChosen(form, first = 0) {
   form.querySelector(".chosen").replaceChildren(...files.slice(0, ROWS_MAX).map(row), ...more);
 }
 
+/** Adds dropped files to those that are chosen in a form. Each takes the place of a chosen one with its name. */
+export function addChosen(form, dropped) {
+  const input = form.elements.files;
+  const byName = new Map([...input.files, ...dropped].map((file) => [file.name, file]));
+  const all = new DataTransfer();
+  for (const file of byName.values()) all.items.add(file);
+  input.files = all.files;
+}
+
 // Resolves with the node's answer. The browser streams the file from the disk.
 function post(form, file, fields, state) {
   const progress = element("progress", { max: 1, value: 0, ariaLabel: `Sending ${shown(file.name)}` });

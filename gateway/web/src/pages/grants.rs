@@ -46,7 +46,8 @@ pub(super) fn list(visit: &Visit, filter: impl Fn(&Grant) -> bool) -> Markup {
     section("Grants to partners", list)
 }
 
-/// Renders the form that shares a topic with a partner, if the viewer may grant access. It asks for whichever is `None`.
+/// Renders the form that shares a topic with a partner, if the viewer may grant access. It asks for whichever is
+/// `None`.
 pub(super) fn sharing(visit: &Visit, topic: Option<&str>, partner: Option<&str>) -> Markup {
     let ledgers = visit.ledgers();
     let roster = visit.system.roster();

@@ -41,13 +41,10 @@ pub(crate) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Marku
             }
         }
         main #content tabindex="-1" {
-            @if unwritable > 0 {
+            // A clerk is told in the form that sends files, if it concerns her.
+            @if unwritable > 0 && !is_clerk {
                 p #unwritable .bad data-key="unwritable" {
-                    @if is_clerk {
-                        "Some things cannot be sent at the moment. If that lasts, tell your administrator."
-                    } @else {
-                        (count(unwritable, "partition")) " cannot be written. " a href="/" { "See whom they wait for." }
-                    }
+                    (count(unwritable, "partition")) " cannot be written. " a href="/" { "See whom they wait for." }
                 }
             }
             h1 { (text(&page.title)) }

@@ -1,7 +1,8 @@
 //! Renders the menu. A clerk's has her partners, and everybody else's has the operator's pages under a few headings.
 
 use super::widgets::{number, text};
-use super::{OpenDecisionCounts, Visit, exchange, feeds, file_log, find, partner, records, requests};
+use super::{OpenDecisionCounts, Visit, exchange, feeds, file_log, find, partner, records};
+use crate::paths::CONFIRM_SHARING;
 use crate::request::link;
 use maud::{Markup, html};
 use std::collections::BTreeSet;
@@ -76,7 +77,7 @@ fn for_operator(visit: &Visit) -> Markup {
     let here = match visit.uri.path() {
         "/ui/topic" | records::PATH | file_log::PATH => "/ui/topics",
         "/ui/group" => "/ui/groups",
-        requests::CONFIRM => "/ui/access",
+        CONFIRM_SHARING => "/ui/access",
         partner::PATH | exchange::SENT | exchange::RECEIVED | exchange::STATEMENTS => "/",
         path => path,
     };

@@ -43,6 +43,7 @@ use super::request::Fields;
 use super::sessions::Notice;
 use super::viewer::Viewer;
 use super::{Site, response};
+use crate::paths::CONFIRM_SHARING;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use maud::{Markup, html};
@@ -123,8 +124,8 @@ impl<'a> Visit<'a> {
 pub(crate) struct Page {
     pub title: String,
     pub body: Markup,
-    /// Whether the script refreshes the page. A page that reads records is not, since every read adds a line to the audit
-    /// log.
+    /// Whether the script refreshes the page. A page that reads records is not, since every read adds a line to the
+    /// audit log.
     pub is_live: bool,
 }
 
@@ -164,7 +165,7 @@ pub(crate) fn answer(visit: &Visit, loaded: Loaded, notice: Option<Notice>) -> R
         (exchange::SENT | exchange::RECEIVED, Loaded::Exchanged(exchanged)) => exchange::page(visit, exchanged),
         (exchange::SEARCH, Loaded::Searched(searched)) => exchange::search::page(visit, searched),
         (exchange::STATEMENTS, _) => exchange::statements::page(visit),
-        (requests::CONFIRM, Loaded::Sharing(sharing)) => requests::confirmation(visit, sharing),
+        (CONFIRM_SHARING, Loaded::Sharing(sharing)) => requests::confirmation(visit, sharing),
         (feeds::PATH, _) => feeds::page(visit),
         ("/ui/topics", _) => Ok(topics::page(visit)),
         ("/ui/topic", Loaded::Files(files)) => topic::page(visit, files),

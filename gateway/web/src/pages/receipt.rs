@@ -111,7 +111,7 @@ pub(crate) fn verdict(ledgers: &Ledgers, bytes: &[u8]) -> Markup {
         // Most files that are dropped by mistake are documents that were meant to be sent.
         VerifyError::Text(_) if !bytes.starts_with(b"waybill-receipt") && receipt::remedy_if_converted(bytes).is_empty() => html! {
             p.warning { "This is not a receipt or a certificate, so it proves nothing, and it has not been sent to anybody." }
-            p { "To send a file, open the partner's list " strong { "Sent" } ", and drop it there." }
+            p { "To send a file, open the partner's list " strong { "Sent" } ", choose " strong { "Files" } " if it has several kinds, and drop the file there." }
         },
         error => html! { p.bad { "This proves nothing: " (text(error)) (receipt::remedy_if_converted(bytes)) "." } },
     })

@@ -15,9 +15,6 @@ use waybill_ledger::state_machine::{Offer, Request};
 use waybill_types::OrgId;
 use waybill_types::access::AccessRequest;
 
-/// The page on which an operator confirms that a requested topic is shared although it exists.
-pub(crate) const CONFIRM: &str = "/ui/request";
-
 /// Who asks, for what, and why.
 type Asked<'a> = (&'a OrgId, &'a AccessRequest, &'a Request);
 

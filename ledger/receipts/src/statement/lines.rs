@@ -17,6 +17,7 @@ use waybill_types::access::PartnerOperation;
 use waybill_types::calendar::{parse_utc, utc};
 use waybill_types::entry::SendEntry;
 use waybill_types::files::PieceKind;
+use waybill_types::plural::count;
 use waybill_types::{Commitment, LedgerId, Offset, OrgId};
 
 /// How many separate signatures for parts of one batch are added up.
@@ -56,6 +57,8 @@ impl Line {
         "file_name",
         "file_sha256",
     ];
+
+    pub const PLAIN_COLUMNS: [&str; 6] = ["Direction", "Name", "Kind", "Sent (UTC)", "Received (UTC)", "Status"];
 
     fn new(direction: Direction, base_offset: Offset, sent_ms: u64, send: &SendEntry) -> Self {
         Line {
@@ -101,6 +104,26 @@ impl Line {
             if self.is_certified { receipt } else { "" }.into(),
             file.map(|file| file.name.clone()).unwrap_or_default(),
             file.map(|file| file.sha256.to_string()).unwrap_or_default(),
+        ];
+        csv::row(&cells)
+    }
+
+    /// Formats the line for somebody who matches it with her books. Spreadsheets take its times for dates.
+    pub fn plain_row(&self, topic: &Topic, file: Option<&Manifest>) -> String {
+        let time = |time_ms| utc(time_ms).split('.').next().unwrap_or_default().replace('T', " ");
+        let name = match file {
+            Some(file) => file.name.clone(),
+            None if self.is_file => "a file whose name is not known".to_owned(),
+            None => count(self.records(), "record"),
+        };
+        let status = if self.is_certified && self.signed_ms.is_some() { "received" } else { "not confirmed" };
+        let cells: [String; Line::PLAIN_COLUMNS.len()] = [
+            self.direction.to_string(),
+            name,
+            topic.name.clone(),
+            time(self.sent_ms),
+            self.signed_ms.map(time).unwrap_or_default(),
+            status.into(),
         ];
         csv::row(&cells)
     }

@@ -37,6 +37,8 @@ pub const GENESIS_FILE: &str = "genesis.json";
 pub const NO_NAME: &str = "no name for";
 /// The name of the table. Its first piece is the header, and each further piece consists of whole rows.
 pub const TABLE_FILE: &str = "statement.csv";
+/// The name of a second table with the same rows, in everyday words. Its pieces are like those of the first.
+pub const PLAIN_TABLE_FILE: &str = "documents.csv";
 /// The maximum number of batches in one receipt, which is held in memory until it is complete.
 const BATCHES_PER_RECEIPT: usize = 10_000;
 /// How much of a topic's name goes into a file's name, which file systems limit to 255 bytes.
@@ -55,6 +57,8 @@ pub struct Query {
     pub now_ms: u64,
     /// Set if the statement is for a user who may not see every topic.
     pub restriction: Option<Restriction>,
+    /// Whether the statement also has the [`PLAIN_TABLE_FILE`].
+    pub has_plain_table: bool,
 }
 
 /// Limits a statement to what one user may see. Its summary says so.
@@ -110,6 +114,9 @@ pub fn write(
     files: Files<'_>,
 ) -> Result<(), SourceError> {
     files(TABLE_FILE, csv::header(&Line::COLUMNS).into())?;
+    if query.has_plain_table {
+        files(PLAIN_TABLE_FILE, csv::header(&Line::PLAIN_COLUMNS).into())?;
+    }
     let access = Access::of(global, query)?;
     let system = global.system();
     let ids = system.topics().map(|topic| topic.id).chain(system.deleted_since(None));
@@ -160,6 +167,10 @@ impl Writer<'_> {
     fn flush(&mut self, topic: &Topic, ledger: LedgerId, lines: &mut Vec<Line>) -> Result<(), SourceError> {
         let receipt = self.receipt(topic, ledger, lines)?.unwrap_or_default();
         let manifests = self.manifests_of(topic, ledger, lines);
+        if self.query.has_plain_table && !lines.is_empty() {
+            let plain = lines.iter().map(|line| line.plain_row(topic, manifests.get(line.offsets.start())));
+            (self.files)(PLAIN_TABLE_FILE, String::from_iter(plain).into())?;
+        }
         let mut rows = String::new();
         for line in lines.drain(..) {
             rows += &line.row(topic, ledger.partition, &receipt, manifests.get(line.offsets.start()));

@@ -109,7 +109,7 @@ impl<'a> Summary<'a> {
 
 impl fmt::Display for Summary<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Query { org, partner, month, now_ms, restriction } = self.query;
+        let Query { org, partner, month, now_ms, restriction, .. } = self.query;
         writeln!(f, "Statement of {org} with {partner} for {month} (UTC), as of {}", utc(*now_ms))?;
         if let Some(restriction) = restriction {
             writeln!(f, "It covers only what the user {} may see.", restriction.user)?;

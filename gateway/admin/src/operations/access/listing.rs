@@ -5,8 +5,7 @@
 
 use crate::dispatch::query::{asks_for_json, is_json, pairs, time};
 use crate::dispatch::{Call, Encoded, Format, Request};
-use crate::operations::access::describe;
-use crate::partners::verb;
+use crate::partners::{describe, verb};
 use crate::reply::{JSON, Refused, Reply, TEXT, json, text, typed};
 use crate::terms::Promised;
 use serde::Serialize;

@@ -10,7 +10,7 @@ pub use listing::{ListAccess, ListPermissions};
 pub use unoffered::{PreviewSharing, Sharing, preview_sharing};
 
 use crate::dispatch::{AdminCommand, Applying, Authorised, with_fields};
-use crate::partners::verb;
+use crate::partners::{describe, verb};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -477,13 +477,6 @@ async fn revoke(
     order(ledgers, Proposal { change, done, rejected: AccessError::RuleRejected }).await
 }
 
-/// A rule in words, such as `globex may read lab-*`.
-pub fn describe(rule: &Grant) -> String {
-    let partner = rule.partner.as_ref().map_or("every partner", OrgId::as_str);
-    let until = rule.until_ms.map(|until_ms| format!(" until {}", utc(until_ms))).unwrap_or_default();
-    format!("{partner} {} {} {}{until}", if rule.allow { "may" } else { "must not" }, verb(rule.operation), rule.topics)
-}
-
 fn decline(
     ledgers: &Ledgers,
     partner: OrgId,
@@ -500,7 +493,7 @@ fn decline(
     let stays =
         granted.map(|topic| format!("\n{partner} may still {verb} {}: see `waybill access revoke`", topic.full_name()));
     Proposal {
-        done: format!("declined the request from {partner}{}", stays.unwrap_or_default()),
+        done: format!("declined the request from {partner} for {topics}{}", stays.unwrap_or_default()),
         rejected: AccessError::NothingToDecline { partner: partner.clone(), verb, topics: topics.clone() },
         change: SystemChange::DeclineAccess(DeclineAccess { partner, topics, operation, reason }),
     }

@@ -191,7 +191,8 @@ fn describe_name(broker: &Broker, partner: &OrgId, name: &str) -> Result<Option<
 async fn describe_existing(broker: &Arc<Broker>, session: &Session, asked: &Asked, topic: &Arc<Topic>) -> Vec<String> {
     let Asked { partner, unoffered, .. } = asked;
     let name = &topic.name;
-    let (ledgers, measured) = (broker.ledgers.clone(), topic.clone());
+    let ledgers = broker.ledgers.clone();
+    let measured = topic.clone();
     let (stored, last_ms) = blocking(move || {
         (Usage::of(&ledgers, measured.ledgers()).stored(), last_batch_ms(&ledgers.consensus, &measured))
     })

@@ -1,7 +1,7 @@
 //! This module defines the file that `waybill apply` reads, and applies it.
 //!
-//! The file declares partners, topics, grants, budgets, feeds, requests, ACLs and quotas. It is compared with the node's current
-//! state, and the differences become steps.
+//! The file declares partners, topics, grants, budgets, feeds, requests, ACLs and quotas. It is compared with the
+//! node's current state, and the differences become steps.
 //!
 //! ```text
 //! the file -> its templates are filled in -> Wanted --+

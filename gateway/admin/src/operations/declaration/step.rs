@@ -3,9 +3,9 @@
 use super::wanted::DEFAULT_ENTITY;
 use super::{ChangeTerms, TopicEntry};
 use crate::dispatch::{Encoded, Request};
-use crate::operations::access::describe;
 use crate::operations::feeds::FeedCommand;
 use crate::operations::partners::PartnerCommand;
+use crate::partners::describe;
 use crate::terms::describe_budget;
 use crate::wire::Hex;
 use serde::{Deserialize, Serialize};

@@ -179,6 +179,9 @@ fn mistakes_say_where_they_are() {
         (json!({ "feed": [{ "topic": "x", "by": "09:00" }] }), "feed x: give either"),
         (json!({ "acl": [{ "user": "u", "resource": "topic", "name": "x", "operations": ["Reed"] }] }), "not one of"),
         (json!({ "quota": [{ "user": "u" }] }), "a quota needs"),
+        (json!({ "partner": [{ "name": "a", "ask": [{ "topic": "b.x", "label": "X" }] }] }), "begins with `a.`"),
+        (json!({ "partner": [{ "name": "a", "ask": [{ "topic": "a.x*", "label": "X" }] }] }), "name one topic"),
+        (json!({ "partner": [{ "name": "a", "ask": [{ "topic": "a.x", "label": " " }] }] }), "needs a label"),
         (json!({ "budget": { "bytes": 1 } }), "below a line [[partner]]"),
     ] {
         let error = Wanted::of(&file(value)).unwrap_err().to_string();

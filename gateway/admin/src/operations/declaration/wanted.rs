@@ -155,7 +155,10 @@ impl Wanted {
 
     fn add_ask(&mut self, AskEntry { topic, label, files }: &AskEntry, partner: &OrgId) -> Result<(), String> {
         let [topic, label] = [topic, label].map(|text| text.replace(PLACEHOLDER, partner.as_str()));
-        let name = topic.strip_prefix(&format!("{partner}.")).unwrap_or(&topic);
+        // A line that was copied from another partner would otherwise tell this one the other's name.
+        let name = topic.strip_prefix(&format!("{partner}."));
+        let name =
+            name.ok_or_else(|| format!("ask for {topic:?} under its full name, which begins with `{partner}.`"))?;
         check_request(partner, name, &label)?;
         once(&mut self.asks, FullName::new(partner, name), (label, *files), format_args!("the request for {name}"))
     }

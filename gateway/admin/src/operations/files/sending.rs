@@ -29,7 +29,10 @@ pub(in crate::operations) async fn prepare(
             differing.push(format!("{name}={value}"));
         }
     }
-    Ok(Prepared { is_created, differing, without_effect, end_offset, outlook: Some(files.outlook()?) })
+    // A node that has left its network refuses the files with that reason, and no grant would help.
+    let has_left = call.broker.ledgers.system().roster().are_we_removed();
+    let outlook = (!has_left).then(|| files.outlook()).transpose()?;
+    Ok(Prepared { is_created, differing, without_effect, end_offset, outlook })
 }
 
 pub(in crate::operations) async fn begin(

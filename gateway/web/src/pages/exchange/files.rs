@@ -15,6 +15,7 @@ use waybill_broker::access::Session;
 use waybill_broker::broker::Broker;
 use waybill_broker::files::{FileError, Selection, Shelf, Shelved};
 use waybill_node::names::NamedTopic;
+use waybill_types::files::DropReason;
 use waybill_types::{Offset, OrgId, TopicId, hex};
 
 const ROWS_PER_PAGE: usize = 50;
@@ -74,7 +75,7 @@ impl FileList {
                 std::cmp::Ordering::Equal => (time_ms, offset),
                 std::cmp::Ordering::Greater => (time_ms, 0),
             });
-            let newest = shelf.newest(Selection { before, ..selection }, ROWS_PER_PAGE + 1).await;
+            let newest = shelf.newest(Selection { before, with_dropped: true, ..selection }, ROWS_PER_PAGE + 1).await;
             list.total += newest.total;
             list.unnamed += newest.unnamed;
             let on = Arc::new((named.clone(), shelf));
@@ -122,13 +123,19 @@ impl FileList {
                 topic: &named.topic,
                 sender: &file.sender,
                 withheld: shelf.withheld(file)?,
+                dropped: file.dropped,
                 deliveries: shelf.deliveries(file)?,
             })
         };
         let notes = [
             file.size.map(size),
             self.has_several_topics.then(|| label(named).to_owned()),
-            file.is_replaced.then(|| "replaced by another file of this name".to_owned()),
+            match file.dropped {
+                None | Some(DropReason::Replaced) => {
+                    file.is_replaced.then(|| "replaced by another file of this name".into())
+                }
+                Some(_) => Some("no longer stored".into()),
+            },
         ];
         let name = html! {
             @match &file.name { Some(name) => (text(name)), None => span.quiet { "A file whose name has not arrived yet" } }
@@ -144,7 +151,7 @@ impl FileList {
         ];
         let downloads = html! {
             div.row-links {
-                @if visit.viewer.may_read(named).is_ok() { (download_button(visit, &named.name, &offset, "File")) " " }
+                @if file.dropped.is_none() && visit.viewer.may_read(named).is_ok() { (download_button(visit, &named.name, &offset, "File")) " " }
                 a href=(link(RECEIPT, &query)) { "Certificate" }
             }
         };

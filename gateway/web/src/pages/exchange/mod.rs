@@ -31,9 +31,11 @@ use crate::viewer::Viewer;
 use channels::Channel;
 use files::FileList;
 use maud::{Markup, html};
+use partners::Absence;
 use waybill_broker::files::Selection;
 use waybill_broker::search::{NewestRecords, SearchError, newest_records};
 use waybill_node::ledgers::Ledgers;
+use waybill_node::lookup;
 use waybill_node::names::NamedTopic;
 pub(crate) use waybill_receipts::statement::Direction;
 use waybill_types::OrgId;
@@ -105,23 +107,46 @@ pub(super) fn page(visit: &Visit, exchanged: Result<Exchanged, String>) -> Resul
     let Exchanged { partner, direction, of_files, of_records, shown } = &exchanged;
     let is_sent = *direction == Direction::Sent;
     let has_none = of_files.is_empty() && of_records.is_empty();
+    let absence = partners::absence(visit, partner);
+    let is_present = matches!(absence, None | Some(Absence::Offline));
     let only_new = html! { input type="hidden" name="only-new" value="yes"; };
     let body = html! {
         (partner_tabs(visit, partner.as_str()))
+        @if let Some(absence) = absence { p.warning data-key="absence" { (describe_absence(partner, absence)) } }
         (kinds(visit, &exchanged))
         @match shown {
-            _ if has_none && is_sent => p.empty { "Nothing can be sent to " (text(partner)) " yet. " (remedy(visit, partner)) },
+            _ if has_none && !is_present => {},
+            _ if has_none && is_sent => p.empty { "Nothing can be sent to " (text(partner)) " at present. " (remedy(visit, partner)) },
             _ if has_none => p.empty { (text(partner)) " does not send you anything at present." },
             Shown::NeedsSignIn => p.empty { "Records and files are shown only to users who have signed in." },
             Shown::Records(named, newest) => (records::newest(visit, named, newest, partner)),
             Shown::Files(list) => {
-                @if is_sent { (sending::form(visit, &sending::open_to(visit, of_files, partner), only_new).unwrap_or_default()) }
-                (list.render(visit, Some(partner), if is_sent { "You have not sent any files yet." } else { "No files have come yet." }))
+                @if is_sent && is_present {
+                    @match sending::form(visit, &sending::open_to(visit, of_files, partner), only_new) {
+                        Some(form) => (form),
+                        None => p.quiet { "You cannot send files to " (text(partner)) " at present. " (remedy(visit, partner)) },
+                    }
+                }
+                (list.render(visit, Some(partner), "There are no files here."))
             },
+        }
+        @if lookup::former(&visit.site.broker.naming).any(|known| known.topic.owner == *partner) {
+            p.quiet { "This list leaves out what " (text(partner)) " has stopped sharing with you. Your administrator can still prove those deliveries." }
         }
     };
     let page = Page::new(&partners::title(visit, partner), body);
     Ok(if matches!(shown, Shown::Records(..)) { page.without_refresh() } else { page })
+}
+
+fn describe_absence(partner: &OrgId, absence: Absence) -> Markup {
+    html! {
+        @match absence {
+            Absence::Offline => { (text(partner)) " is offline. Deliveries go on by themselves when it is back." },
+            Absence::NotJoined => { (text(partner)) " has not joined yet." },
+            Absence::Left => { (text(partner)) " has left the network, so nothing more is delivered." },
+            Absence::WeHaveLeft => "Your company has left the network, so nothing more is delivered.",
+        }
+    }
 }
 
 /// Renders the search field, and the links to a partner's pages.

@@ -51,8 +51,8 @@ pub(in crate::pages) fn list(visit: &Visit) -> Markup {
     html! { (search::field(visit)) (list) }
 }
 
-/// Returns a partner's name, followed by the legal name that it gives itself. The name on the ledger comes first, since a
-/// partner can claim any legal name.
+/// Returns a partner's name, followed by the legal name that it gives itself. The name on the ledger comes first, since
+/// a partner can claim any legal name.
 pub(super) fn title(visit: &Visit, partner: &OrgId) -> String {
     legal_name(visit, partner).map_or(partner.to_string(), |legal_name| format!("{partner} ({legal_name})"))
 }
@@ -74,18 +74,35 @@ fn visible(visit: &Visit, channels: &[Channel]) -> BTreeSet<OrgId> {
     traders.chain(channels.iter().flat_map(Channel::partners)).cloned().collect()
 }
 
-/// Says what is unusual about a partner. Two members connect only while they share something, so a missing link alone
-/// is not.
 fn state(visit: &Visit, partner: &OrgId) -> Markup {
+    match absence(visit, partner) {
+        Some(Absence::Left) => badge(Tone::Neutral, "has left"),
+        Some(Absence::NotJoined) => badge(Tone::Neutral, "has not joined yet"),
+        Some(Absence::Offline) => badge(Tone::Warning, "offline"),
+        Some(Absence::WeHaveLeft) | None => Markup::default(),
+    }
+}
+
+/// Why a partner gets nothing at present.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Absence {
+    Offline,
+    NotJoined,
+    Left,
+    WeHaveLeft,
+}
+
+/// Two members connect only while they share something, so a missing link between them does not count.
+pub(super) fn absence(visit: &Visit, partner: &OrgId) -> Option<Absence> {
     let roster = visit.system.roster();
     let node = &visit.ledgers().consensus;
     let needs_link = roster.is_core(partner) || roster.is_core(node.org());
     match roster.part(partner) {
-        None if roster.has_known(partner) => badge(Tone::Neutral, "has left"),
-        None => badge(Tone::Neutral, "has not joined yet"),
-        Some(part) if needs_link && !part.nodes.iter().any(|entry| node.responds(entry.id)) => {
-            badge(Tone::Warning, "offline")
+        _ if roster.are_we_removed() => Some(Absence::WeHaveLeft),
+        None if roster.has_known(partner) => Some(Absence::Left),
+        None => Some(Absence::NotJoined),
+        Some(part) => {
+            (needs_link && !part.nodes.iter().any(|entry| node.responds(entry.id))).then_some(Absence::Offline)
         }
-        Some(_) => Markup::default(),
     }
 }

@@ -77,7 +77,7 @@ impl Shown<'_> {
         let fate = || {
             let deliveries =
                 deliveries_of_record(ledgers, &ledgers.partition(&named.topic, partition as i32)?, offset, sender)?;
-            Ok(Fate { topic: &named.topic, sender, withheld: None, deliveries })
+            Ok(Fate { topic: &named.topic, sender, withheld: None, dropped: None, deliveries })
         };
         let [key, value, certificate] = match &self.content {
             Ok([key, value]) => {

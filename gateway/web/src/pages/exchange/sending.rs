@@ -17,8 +17,8 @@ pub(super) fn open_to<'a>(visit: &Visit, topics: &'a [NamedTopic], partner: &Org
     topics.iter().filter(|named| named.topic.grants(partner, PartnerOperation::Read, visit.now_ms)).collect()
 }
 
-/// Renders the form for those of the topics that the viewer may write to, or returns `None` if there are none. `more` has
-/// further fields.
+/// Renders the form for those of the topics that the viewer may write to, or returns `None` if there are none. `more`
+/// has further fields.
 pub(in crate::pages) fn form(visit: &Visit, topics: &[&NamedTopic], more: Markup) -> Option<Markup> {
     let session = visit.viewer.session().ok()?;
     let ledgers = visit.ledgers();
@@ -34,7 +34,7 @@ pub(in crate::pages) fn form(visit: &Visit, topics: &[&NamedTopic], more: Markup
         [] => return None,
         [(named, outlook)] => html! {
             input type="hidden" name="topic" value=(named.name) data-told=(recipients_digest(outlook));
-            p.recipients { "Sending as " strong { (text(label(named))) } ". " (recipients(outlook)) }
+            p.recipients { "Sending as " strong { (text(label(named))) } ". " (recipients(visit, named, outlook)) }
         },
         several => html! {
             fieldset {
@@ -42,7 +42,7 @@ pub(in crate::pages) fn form(visit: &Visit, topics: &[&NamedTopic], more: Markup
                 @for (named, outlook) in several {
                     label.option data-key=(named.name) {
                         input type="radio" name="topic" value=(named.name) data-told=(recipients_digest(outlook)) required;
-                        span { strong { (text(label(named))) } ". " (recipients(outlook)) }
+                        span { strong { (text(label(named))) } ". " (recipients(visit, named, outlook)) }
                     }
                 }
             }
@@ -62,10 +62,18 @@ pub(in crate::pages) fn form(visit: &Visit, topics: &[&NamedTopic], more: Markup
     })
 }
 
-fn recipients(outlook: &Outlook) -> Markup {
+/// Says who will get the files, or what is in the way.
+fn recipients(visit: &Visit, named: &NamedTopic, outlook: &Outlook) -> Markup {
     let Outlook { recipients, unanswered, declined } = outlook;
+    let obstacle = |sentence: String| html! { span.status data-tone="bad" { span { (text(sentence)) } } };
     if let Some(why) = outlook.why_nobody() {
-        return html! { span.status data-tone="bad" { span { "No partner will get these files, because " (text(why)) "." } } };
+        return obstacle(format!("No partner will get these files, because {why}."));
+    }
+    if named.topic.is_held(&visit.ledgers().org, PartnerOperation::Write) {
+        return obstacle(format!("These files cannot be sent now, because {} has paused that.", named.topic.owner));
+    }
+    if visit.unwritable().iter().any(|(_, stalled)| stalled.topic.id == named.topic.id) {
+        return obstacle("These files cannot be sent at the moment. If that lasts, tell your administrator.".into());
     }
     let except = |orgs: &[String], rest: &str| {
         html! { @if !orgs.is_empty() { " " (text(enumerated(orgs))) " " (agreeing(orgs.len(), "has", "have")) (rest) } }

@@ -4,8 +4,8 @@ use super::{find_partner, partner_tabs, partners};
 use crate::pages::lists::List;
 use crate::pages::widgets::text;
 use crate::pages::{Page, Unavailable, Visit};
+use crate::paths::STATEMENT;
 use crate::request::link;
-use crate::statement;
 use jiff::civil::Date;
 use maud::html;
 use waybill_admin::profile::statement_months;
@@ -21,7 +21,7 @@ pub(in crate::pages) fn page(visit: &Visit) -> Result<Page, Unavailable> {
         let is_running = months.first() == Some(month);
         let download = html! {
             @if viewer.session().is_ok() {
-                a href=(link(statement::PATH, &[("partner", partner.as_str()), ("month", month)])) { "Statement" }
+                a href=(link(STATEMENT, &[("partner", partner.as_str()), ("month", month)])) { "Statement" }
             } @else {
                 code { "waybill statement --partner " (partner) " --month " (month) }
             }
@@ -32,7 +32,7 @@ pub(in crate::pages) fn page(visit: &Visit) -> Result<Page, Unavailable> {
         (partner_tabs(visit, partner.as_str()))
         p.quiet {
             "A statement lists what you and " (text(&partner)) " have sent each other in a month, with the proofs. It is a ZIP file, \
-             whose table opens in a spreadsheet. Its months and times are in UTC."
+             whose documents.csv opens in a spreadsheet. Its months and times are in UTC."
         }
         (list)
     };

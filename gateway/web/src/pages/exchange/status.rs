@@ -9,12 +9,15 @@ use waybill_ledger::partition::Withheld;
 use waybill_ledger::state_machine::Topic;
 use waybill_types::OrgId;
 use waybill_types::access::PartnerOperation;
+use waybill_types::files::DropReason;
 
 /// What the ledger says of a file or a record.
 pub(super) struct Fate<'a> {
     pub topic: &'a Topic,
     pub sender: &'a OrgId,
     pub withheld: Option<Withheld>,
+    /// Why a file is gone, if it is.
+    pub dropped: Option<DropReason>,
     pub deliveries: BTreeMap<OrgId, Delivery>,
 }
 
@@ -30,6 +33,9 @@ pub(super) fn render(visit: &Visit, fate: Result<Fate, FileError>, partner: Opti
             phrase(Tone::Warning, html! { "held back until " (text(&fate.topic.owner)) " approves it" })
         }
         (Some(Withheld::Rejected), _) => undelivered(html! { (text(&fate.topic.owner)) " has rejected it" }),
+        _ if fate.dropped == Some(DropReason::Refused) => undelivered(
+            html! { (text(&fate.topic.owner)) " has a file of this name already, so it needs another name" },
+        ),
         _ if fate.sender != us => incoming(visit, &fate),
         (_, Some(partner)) => outgoing(visit, &fate, partner),
         (_, None) if fate.deliveries.is_empty() => undelivered(html! { "it is not shared with any partner" }),
@@ -48,6 +54,8 @@ fn outgoing(visit: &Visit, fate: &Fate, partner: &OrgId) -> Markup {
         Some(Delivery::Checked(time_ms)) => {
             phrase(Tone::Good, html! { "received by " (name) " on " (time(visit, *time_ms)) })
         }
+        _ if let Some(reason) = fate.dropped => gone(reason),
+        _ if visit.system.roster().are_we_removed() => undelivered(html! { "your company has left the network" }),
         Some(Delivery::Due | Delivery::Unread) if fate.topic.is_held(partner, PartnerOperation::Read) => {
             waiting(", whose deliveries are paused")
         }
@@ -67,6 +75,7 @@ fn incoming(visit: &Visit, fate: &Fate) -> Markup {
         Some(Delivery::Checked(time_ms)) => {
             phrase(Tone::Good, html! { "received from " (name) " on " (time(visit, *time_ms)) })
         }
+        _ if let Some(reason) = fate.dropped => gone(reason),
         Some(Delivery::Due) => phrase(Tone::Warning, html! { "on its way from " (name) }),
         Some(Delivery::Unread) => phrase(Tone::Neutral, html! { "still at " (name) ": fetching it signs for it" }),
         Some(Delivery::Refused) => {
@@ -80,6 +89,18 @@ fn incoming(visit: &Visit, fate: &Fate) -> Markup {
 
 pub(super) fn time(visit: &Visit, time_ms: u64) -> Markup {
     visit.viewer.zone.time(time_ms, visit.now_ms)
+}
+
+/// Renders the status of a file that was dropped before its receiver had signed for it.
+fn gone(reason: DropReason) -> Markup {
+    let what = match reason {
+        DropReason::Expired => "it has expired",
+        DropReason::Replaced => "it was replaced",
+        DropReason::Withdrawn => "its original has changed",
+        DropReason::Abandoned | DropReason::Refused => "it was rejected",
+        DropReason::Deleted | DropReason::Erased => "it was deleted",
+    };
+    undelivered(html! { (what) })
 }
 
 fn undelivered(why: Markup) -> Markup {
