@@ -20,7 +20,7 @@ use waybill_types::{Codec, OrgId, Outcome, PublicKey, Rejection};
 
 /// The pause in which changes accumulate, because each pass goes over all invitations.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How often expiry is checked and failed terms are tried again, while any terms wait.
+/// How often expiry is checked and failed terms are tried again.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 const ASK_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -45,8 +45,6 @@ impl From<Failure> for Setback {
 pub async fn run_terms(ledgers: &Ledgers, invitations: &Invitations) {
     let mut changes = ledgers.consensus.system_changed();
     loop {
-        let has_terms = || (!ledgers.organisation().waiting_terms().is_empty()).then_some(());
-        ledgers.watch(ledgers.consensus.organisation_status(), has_terms).await;
         changes.borrow_and_update();
         for (partner, terms, standing) in terms::with_standing(ledgers, invitations) {
             let guest = Guest { ledgers, partner, key: terms.code.key };
@@ -56,9 +54,9 @@ pub async fn run_terms(ledgers: &Ledgers, invitations: &Invitations) {
                 Standing::Void => guest.cancel(None).await,
             }
         }
-        sleep(PAUSE).await;
+        // A join changes the system ledger. Watching the organisation's ledger too would cost a wake-up for each commit.
         tokio::select! {
-            changed = changes.changed() => if changed.is_err() { return },
+            changed = changes.changed() => if changed.is_ok() { sleep(PAUSE).await } else { return },
             _ = waybill_tasks::tick(LOOK_EVERY) => {}
         }
     }
