@@ -104,6 +104,15 @@ impl Viewer {
         visible.map(|topic| lookup::listed_for_people(&self.naming, topic)).collect()
     }
 
+    /// Gives a partner's topic its full name. A plain name that serves for reading may not lead there for a write.
+    pub fn with_full_name(&self, named: NamedTopic) -> NamedTopic {
+        if named.topic.owner == self.naming.ledgers.org {
+            return named;
+        }
+        let in_full = self.naming.names().find(&named.topic.full_name().to_string());
+        in_full.into_iter().find(|found| found.topic.id == named.topic.id).unwrap_or(named)
+    }
+
     /// Finds a topic by name. A topic that the viewer may not describe looks like one that does not exist.
     pub fn topic(&self, name: &str) -> Result<NamedTopic, String> {
         self.look_up(name)?.current().ok_or_else(|| unknown(name))

@@ -108,8 +108,9 @@ fn a_file_keeps_its_row_when_it_is_refused_replaced_or_deleted_or_its_receiver_l
     fs::write(globex.path("taken.pdf"), "globex's").unwrap();
     globex.says("file send inbox taken.pdf");
     globex.says("access grant acme inbox --write");
-    office.write("taken.pdf", "acme's");
-    eventually("acme may write", LIMIT, || acme.run("file send globex.inbox taken.pdf").status.success().then_some(()));
+    browser.drop_file(&office.write("taken.pdf", "acme's"));
+    browser.choose("inbox", " ");
+    browser.press("Send");
     browser.wait_for("will not be delivered: globex has a file of this name already");
     eventually("the replaced version is dropped", LIMIT, || {
         acme.run("file get credit-notes a.pdf --version 1 -o -").stderr.contains("bytes are gone").then_some(())
@@ -121,7 +122,7 @@ fn a_file_keeps_its_row_when_it_is_refused_replaced_or_deleted_or_its_receiver_l
     let Office { acme, browser, door, clerk, .. } = &office;
     browser.sign_in(&door.address, clerk, PASSWORD);
     browser.follow("globex");
-    for text in ["globex has left the network", "replaced by another file", "b.pdf 5 B · no longer stored"] {
+    for text in ["globex has left the network", "replaced by another file", "b.pdf 5 B · credit-notes · no longer stored"] {
         browser.wait_for(text);
     }
     assert_eq!(browser.text().matches("received by globex").count(), 3, "{}", browser.text());

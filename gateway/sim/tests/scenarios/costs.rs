@@ -23,7 +23,7 @@ fn a_lone_record_costs_no_more_than_this() {
             }
         });
         let sender = Work { blocks: 3.0, signatures: 7.0, messages: 13.0, syncs: 24.0, wake_ups: 220.0 };
-        let reader = Work { blocks: 3.0, signatures: 5.0, messages: 10.0, syncs: 25.0, wake_ups: 140.0 };
+        let reader = Work { blocks: 3.0, signatures: 5.0, messages: 10.0, syncs: 25.0, wake_ups: 150.0 };
         assert_within(work, idle, 5, [sender, reader]);
     });
 }

@@ -26,7 +26,7 @@ impl Channel {
             let we_write = writers.remove(&ledgers.org);
             let to = if we_write { readers } else { BTreeSet::new() };
             let from = if we_read { writers } else { BTreeSet::new() };
-            Channel { named, to, from }
+            Channel { named: viewer.with_full_name(named), to, from }
         };
         let mut all =
             Vec::from_iter(viewer.topics().into_iter().map(channel).filter(|it| it.partners().next().is_some()));

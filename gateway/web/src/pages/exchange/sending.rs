@@ -27,7 +27,7 @@ pub(in crate::pages) fn form(visit: &Visit, topics: &[&NamedTopic], more: Markup
         ledgers
             .partition(&named.topic, 0)
             .ok()
-            .map(|partition| (NamedTopic::clone(named), Outlook::of(ledgers, &partition)))
+            .map(|partition| (visit.viewer.with_full_name(NamedTopic::clone(named)), Outlook::of(ledgers, &partition)))
     };
     let choices = Vec::from_iter(writable.filter_map(with_outlook));
     let destination = match &choices[..] {
