@@ -7,6 +7,7 @@ use crate::{http, kafka};
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use waybill_setup::credentials::NodeKeys;
@@ -98,6 +99,9 @@ impl Sim {
     pub fn join_invited(&mut self, name: &'static str, inviter: &str, printed: &str, meanwhile: impl FnOnce(&mut Sim)) {
         let code = printed.split_whitespace().find(|word| word.starts_with("waybill1")).expect("a code");
         self.add_host(name, Joining::BehindFirewall);
+        // Years may have passed for the machines that were there before.
+        let offset_ms = self.machine(inviter).clock_offset_ms.load(Ordering::Relaxed);
+        self.set_clock(name, offset_ms);
         self.join_with(name, code, inviter);
         meanwhile(self);
         self.begin(name);
