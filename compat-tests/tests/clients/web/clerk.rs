@@ -122,7 +122,9 @@ fn a_file_keeps_its_row_when_it_is_refused_replaced_or_deleted_or_its_receiver_l
     let Office { acme, browser, door, clerk, .. } = &office;
     browser.sign_in(&door.address, clerk, PASSWORD);
     browser.follow("globex");
-    for text in ["globex has left the network", "replaced by another file", "b.pdf 5 B · credit-notes · no longer stored"] {
+    for text in
+        ["globex has left the network", "replaced by another file", "b.pdf 5 B · credit-notes · no longer stored"]
+    {
         browser.wait_for(text);
     }
     assert_eq!(browser.text().matches("received by globex").count(), 3, "{}", browser.text());

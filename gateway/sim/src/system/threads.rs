@@ -21,13 +21,14 @@ pub(super) struct Threads {
 impl waybill_tasks::simulation::Scheduler for System {
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         super::count(|counts| &counts.wake_ups);
-        let job = Coroutine::new(Kind::Job, work);
         let delay = delay();
         tokio::spawn(async move {
             if !delay.is_zero() {
                 sleep(delay).await;
             }
-            job.run().await;
+            // Until the job begins, a crash drops it with this task. A coroutine would keep what it holds for ever, such
+            // as a permit of a static semaphore, which a real process loses when it dies.
+            Coroutine::new(Kind::Job, work).run().await;
         });
     }
 
