@@ -24,6 +24,8 @@ fn a_member_that_was_reset_recovers() {
         sim.send("globex", "invoices", "b=2");
         sim.reads("acme", "globex.invoices", "0:a=first 1:b=2");
         exchange(sim, "acme", "globex", "orders", &[]);
+        // A node tells its peers once a second how far it has got, and was idle until these records.
+        sim.sleep(Duration::from_secs(2));
         sim.roll_back("globex");
         sim.fails_to_start("globex", "was reset");
         sim.recover("globex", "");
