@@ -188,9 +188,11 @@ impl Browser {
         self.try_run(script, json!([])).expect("a script that runs")
     }
 
-    /// The cookies of the current page, as WebDriver describes them.
+    /// The cookies of the current page, as WebDriver describes them. The time zone's is left out, because the page's
+    /// script sets it, and it is no secret.
     pub fn cookies(&self) -> Value {
-        self.driver.get("cookie")
+        let all = self.driver.get("cookie");
+        all.as_array().into_iter().flatten().filter(|cookie| cookie["name"] != "waybill-zone").cloned().collect()
     }
 
     /// The console's errors since the last call, violations of the content security policy included.

@@ -268,7 +268,7 @@ fn a_browser_guards_its_cookie_and_is_signed_out_when_its_user_is_deleted() {
     let cookie = &browser.cookies()[0];
     assert!(cookie["secure"] == true && cookie["httpOnly"] == true && cookie["sameSite"] == "Strict", "{cookie}");
     wire::set_password(kafka, "bob", None);
-    browser.wait_for("Sign in with the user and password");
+    browser.wait_for("Sign in with the name and password");
 }
 
 /// A request to acme's HTTP port. An empty `host` is the port's address.
