@@ -52,8 +52,8 @@ impl Parties {
     }
 }
 
-/// Returns the readers that have signed for something on a ledger, and have left the network since. A partition does not
-/// count them as former readers, unless their access had ended before.
+/// Returns the readers that have signed for something on a ledger, and have left the network since. A partition does
+/// not count them as former readers, unless their access had ended before.
 pub(crate) fn departed_readers(ledgers: &Ledgers, ledger: LedgerId) -> Result<Vec<OrgId>, StoreError> {
     let system = ledgers.system();
     let roster = system.roster();

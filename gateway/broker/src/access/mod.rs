@@ -6,7 +6,7 @@
 //! | question | who decides |
 //! |---|---|
 //! | which topic is meant | [`waybill_node::names`] |
-//! | what may this user do | the organisation's ACLs, as in Kafka ([`Permissions`] has the defaults), or the role of a clerk |
+//! | what may this user do | a clerk's role, or ACLs as in Kafka ([`Permissions`] has the defaults) |
 //! | what may this organisation do with a partner's topic | the owner's grants on the system ledger |
 //!
 //! Each batch is checked again when it is served, against its partition's own configuration.

@@ -1,4 +1,5 @@
-//! This module lists the newest files of a topic from the catalogue, and from our own copies of dropped files' manifests.
+//! This module lists the newest files of a topic from the catalogue. The names of dropped files come from our own
+//! copies of their manifests.
 //!
 //! Unlike a [`FileTopic`](super::FileTopic), a shelf does not count as a use of its topic. So it wakes no dormant
 //! topic, pulls no manifest beyond a partner's budget, and signs for nothing.
@@ -149,7 +150,8 @@ impl Shelf {
         Newest { files: found.kept.into_values().rev().collect(), ..found.newest }
     }
 
-    /// Adds the dropped versions at these positions, which descend. Without a text, it reads only those that fit the page.
+    /// Adds the dropped versions at these positions, which descend. A search reads all their manifests, and a plain
+    /// listing only those that fit the page.
     async fn add_dropped(&self, found: &mut Found, positions: &[(u64, Offset)]) {
         let reads_all = !found.text.is_empty();
         for some in positions.chunks(if reads_all { AT_ONCE } else { found.limit.max(1) }) {
@@ -169,7 +171,7 @@ impl Shelf {
         }
     }
 
-    /// Returns those of the versions at these ascending offsets whose manifests we have sent or signed for, and still have.
+    /// Reads the dropped versions at these ascending offsets. One is left out if we have no copy of its manifest.
     async fn read_dropped(&self, offsets: &[Offset]) -> Result<Vec<Shelved>, FileError> {
         let entries = self.log.entries(offsets)?;
         let copies = Box::pin(own_copies(&self.log.exchange, &entries, Instant::now() + READ_TIMEOUT)).await?;

@@ -54,7 +54,8 @@ pub async fn run_terms(ledgers: &Ledgers, invitations: &Invitations) {
                 Standing::Void => guest.cancel(None).await,
             }
         }
-        // A join changes the system ledger. Watching the organisation's ledger too would cost a wake-up for each commit.
+        // A join changes the system ledger. The organisation's ledger is not watched, since each of its commits would
+        // wake this task.
         tokio::select! {
             changed = changes.changed() => if changed.is_ok() { sleep(PAUSE).await } else { return },
             _ = waybill_tasks::tick(LOOK_EVERY) => {}
